@@ -19,7 +19,10 @@ export class AttemptEndedError extends Error {
   }
 }
 
-/** A handler is still running although its signal was aborted. `onError` receives this, and `cause` is the signal's reason. */
+/**
+ * A handler is still running although its signal was aborted. `onError` receives this, and `cause` is the signal's
+ * reason.
+ */
 export class HandlerHungError extends Error {
   override readonly name = 'HandlerHungError';
 

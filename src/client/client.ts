@@ -40,21 +40,22 @@ export interface ClientOptions<T = AnyTopics> {
   /**
    * How long to retry a call while no server can be reached, in milliseconds from the first failure. Default: 60,000.
    *
-   * `publish()` does not return during that time. In a web handler, set this to a short time, such
-   * as 2,000. Then requests do not pile up while the server is down.
+   * `publish()` does not return during that time. In a web handler, set this to a short time, such as 2,000. Then
+   * requests do not pile up while the server is down.
    *
    *     const client = new Client('http://127.0.0.1:8080', { retryMs: 2_000 });
    *
-   * A server that accepts connections but does not answer fails each try only after `requestTimeoutMs`, so shorten that too.
+   * A server that accepts connections but does not answer fails each try only after `requestTimeoutMs`, so shorten that
+   * too.
    *
    * A subscriber retries lease calls for ever, and settlements for at least its `leaseMs`. After that, it repeats a
    * settlement in the background for an hour.
    */
   readonly retryMs?: number | Duration | undefined;
   /**
-   * Certificates for an https address: the CA that signs the certificate of the server (default: those that Node trusts), and the
-   * client certificate, if the server requires one. To renew certificates, give a function: the client calls it for each
-   * request. It must return the same object until something changes.
+   * Certificates for an https address: the CA that signs the certificate of the server (default: those that Node
+   * trusts), and the client certificate, if the server requires one. To renew certificates, give a function: the client
+   * calls it for each request. It must return the same object until something changes.
    */
   readonly tls?: TlsSource | undefined;
   /**
@@ -67,7 +68,7 @@ export interface ClientOptions<T = AnyTopics> {
 const DEFAULT_URL = 'http://127.0.0.1:8080';
 const LONGEST_MS = 2 ** 31 - 1;
 const RESULT_WAIT_MS = 20_000;
-/** The maximum number of connections for calls that wait, such as `result()`: a sixteenth of a server's default limit. */
+/** The most connections for calls that wait, such as `result()`. It is 1/16 of a server's default limit. */
 const RESULT_CONNECTIONS = 64;
 const OPTIONS: ReadonlySet<string> = new Set<keyof ClientOptions>([
   'topics',
@@ -84,13 +85,16 @@ const OPTIONS: ReadonlySet<string> = new Set<keyof ClientOptions>([
  *     const client = new Client('http://127.0.0.1:8080');
  *     const task = await client.publisher().publish('mail/welcome', { to: 'ada@example.org' });
  *
- * It also has the methods of the embedded queue, such as `configure`, `cancel` and `setSchedule`. Its type parameter gives
- * payloads and results their types; see `Topics`.
+ * It also has the methods of the embedded queue, such as `configure`, `cancel` and `setSchedule`. Its type parameter
+ * gives payloads and results their types; see `Topics`.
  *
  * You need not await the promises of publishers, subscribers and drains: they never cause an unhandled rejection.
  */
 export class Client<T extends Topics<T> = AnyTopics> extends ClientBase implements TwoPhase {
-  /** Reads a task: its state, attempts and result. With `waitMs`, waits until it is settled. @throws QueueError `task-not-found` */
+  /**
+   * Reads a task: its state, attempts and result. With `waitMs`, waits until it is settled.
+   * @throws QueueError `task-not-found`
+   */
   declare readonly task: <const N extends TopicName<T>>(
     topic: N,
     id: string,
@@ -119,8 +123,8 @@ export class Client<T extends Topics<T> = AnyTopics> extends ClientBase implemen
 
   /**
    * Creates a client.
-   * @param queue the address of a server, or a queue from `openQueue`. The client does not stop that queue. Default: the
-   *   address in EBBMARK_URL, or http://127.0.0.1:8080.
+   * @param queue the address of a server, or a queue from `openQueue`. The client does not stop that queue. Default:
+   *   the address in EBBMARK_URL, or http://127.0.0.1:8080.
    * @throws QueueError `invalid-input`, `topic-invalid`
    */
   constructor(queue: string | URL | Backend = process.env.EBBMARK_URL || DEFAULT_URL, given: ClientOptions<T> = {}) {
@@ -178,8 +182,8 @@ export class Client<T extends Topics<T> = AnyTopics> extends ClientBase implemen
   /**
    * Makes a subscriber, which works on tasks.
    *
-   * @param topics one or more topics, such as `mail/welcome`. A name that ends with `*` stands for all topics that begin with the
-   *   rest: `mail/*`.
+   * @param topics one or more topics, such as `mail/welcome`. A name that ends with `*` stands for all topics that
+   *   begin with the rest: `mail/*`.
    * @throws QueueError `invalid-input`, `topic-invalid`
    */
   subscriber<const N extends TopicSelector<T>>(

@@ -47,7 +47,10 @@ export class Connection {
     this.#onPause = onPause;
   }
 
-  /** Runs `send` with retries. @throws a permanent error at once; the last transient error after `forMs`; the signal's reason */
+  /**
+   * Runs `send` with retries.
+   * @throws a permanent error at once; the last transient error after `forMs`; the signal's reason
+   */
   async call<T>(
     send: () => Promise<T>,
     { forMs, signal, backoffSignal = signal, isRepeatable = () => true }: RetryOptions,
@@ -122,7 +125,7 @@ export class Connection {
 /** Waits until the back-off is over or the call's deadline is reached. */
 async function waitForBackoff(until: number, over: Promise<void>, signal: AbortSignal): Promise<void> {
   const left = until - performance.now();
-  // Sets no timer for a distant deadline, which could overflow `setTimeout`. Every back-off ends within a minute anyway.
+  // Skips the deadline's timer if the back-off is sure to end first. A huge `left` would overflow `setTimeout`.
   if (left > 60_000) return untilAborted(over, signal);
   const rested = new AbortController();
   try {

@@ -15,7 +15,10 @@ export function copyContent(value: unknown, path: string): { readonly value: Tas
   return { value: typeof value === 'object' ? JSON.parse(text) : value, length: Buffer.byteLength(text) };
 }
 
-/** Copies each field of an object of options. @throws QueueError `invalid-input`, also for NaN, which JSON would turn into null */
+/**
+ * Copies each field of an object of options.
+ * @throws QueueError `invalid-input`, also for NaN, which JSON would turn into null
+ */
 export function copyOptions(options: unknown): unknown {
   if (!isRecord(options)) return options;
   const fields = Object.entries(options).filter(([, value]) => value !== undefined);

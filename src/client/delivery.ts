@@ -1,5 +1,6 @@
 /**
- * A delivery is one attempt at a task, and implements `Task`. Every way in which an attempt can end passes through this file:
+ * A delivery is one attempt at a task, and implements `Task`. Every way in which an attempt can end passes through this
+ * file:
  *
  * | event                                   | signal      | then                                                |
  * | --------------------------------------- | ----------- | --------------------------------------------------- |
@@ -10,7 +11,8 @@
  * | deadline of a drain                     | `drained`   | release, when the handler stops or its grace is over |
  * | `close()`                               | closed      | nothing: the lease runs out                         |
  *
- * A handler that goes on after it has settled its task still occupies a slot. So the time-out and a drain abort its signal too.
+ * A handler that goes on after it has settled its task still occupies a slot. So the time-out and a drain abort its
+ * signal too.
  */
 import { setMaxListeners } from 'node:events';
 import type { LeasedTask, SettleItem, TaskPayload } from '../api/queue.ts';

@@ -20,8 +20,8 @@ import { withoutUnits } from './with-units.ts';
 
 export interface DrainOptions {
   /**
-   * How long running handlers may take, in milliseconds. Default: 25,000, which fits into the 30 seconds that Kubernetes
-   * allows. A later call can bring the deadline forward.
+   * How long running handlers may take, in milliseconds. Default: 25,000, which fits into the 30 seconds that
+   * Kubernetes allows. A later call can bring the deadline forward.
    */
   readonly timeoutMs?: number | Duration | undefined;
 }
@@ -124,8 +124,8 @@ export class Drain {
     this.#waiting.add(scope);
     const total = (pieces: Iterable<{ work(): number }>) => [...pieces].reduce((sum, piece) => sum + piece.work(), 0);
     return new Promise((resolve, reject) => {
-      // Makes no check at once, because `drain().then(callback)` in a handler looks the same as `await drain()`. If the
-      // handler returns before the first check, `callback` correctly waits for the whole drain.
+      // Delays the first check too, because a handler may call `drain().then(callback)` and return without waiting. By
+      // then `scope.work()` is 0, so `callback` runs only after the whole drain.
       const timer = setInterval(() => {
         if (scope.work() > 0 && total(this.#host.parts()) <= total(this.#waiting)) resolve();
       }, ABORT_GRACE_MS);

@@ -9,19 +9,20 @@ export interface TwoPhase {
   /** Whether this client, publisher or subscriber refuses new work. Once true, this stays true. */
   readonly draining: boolean;
   /**
-   * Refuses new publishes and subscriptions from now on: they throw `ClientDrainingError`. Running work goes on. A client still
-   * accepts publishes while its workers have tasks.
+   * Refuses new publishes and subscriptions with `ClientDrainingError`. Running work goes on. A client still accepts
+   * publishes while any of its tasks is running, because a handler may need to publish.
    */
   startDraining(): void;
   /**
    * Finishes the running work, then closes. Use this to stop a worker: `process.once('SIGTERM', () => client.drain())`.
    *
-   * Tasks that no handler has begun are released at once. After `timeoutMs`, the signals of running handlers abort, and their
-   * tasks are released too. None of that uses an attempt. Further calls return the same promise.
+   * Tasks that no handler has begun are released at once. After `timeoutMs`, the signals of running handlers abort, and
+   * their tasks are released too. None of that uses an attempt. Further calls return the same promise.
    *
    * In a handler, `await drain()` waits for all other work, and the drain ends after that handler.
    *
-   * @throws DrainTimeoutError if the queue has not confirmed all publishes and settlements three seconds after `timeoutMs`
+   * @throws DrainTimeoutError if the queue has not confirmed all publishes and settlements three seconds after
+   *   `timeoutMs`
    * @throws ConnectionError if a settlement could not reach the queue for `leaseMs` and `retryMs`
    * @throws ClientClosedError if `close()` is called first
    */

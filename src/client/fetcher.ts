@@ -31,8 +31,8 @@ const TIMER_ERROR_MS = 2;
 /** When a prefetched task has waited this long for a handler, the fetcher releases the whole buffer. */
 const STALE_MS = 500;
 /**
- * How long the fetcher keeps refilling the buffer after its last lease call for a taker. A refill only prefetches, and
- * the queue never prefetches from topics with limits. So endless refills would starve those topics (Q8).
+ * Prefetch-only lease calls stop this long after the last call for a taker. The buffer then empties, and a taker causes
+ * a normal call. Only normal calls lease from topics with limits, so those topics would otherwise starve (Q8).
  */
 const REFILL_MS = 250;
 
@@ -160,7 +160,8 @@ export class Fetcher {
       return delivery === null ? [] : [delivery];
     }
     const takers = new Set<Taker>();
-    // Only `first` reports lease errors. If `first` has its task already, a lasting error fails the next `takeMany`.
+    // Ignores lease errors for `others`, so that the batch keeps the tasks that it already has. If the error persists,
+    // `first` throws it, in this call or the next.
     const others = Array.from(
       { length: size - 1 },
       () => this.takeBuffered() ?? this.takeNext(takers).catch(() => null),
@@ -265,8 +266,8 @@ export class Fetcher {
       const demand = this.#demand();
       if (demand === null) return;
       const call = this.#lease(demand);
-      // `demand.waitMs` is positive only for a poll that fills a batch. A batch must not wait for the poll of a
-      // `TestQueue` (which has `whenReady`), because that poll times out only when the test advances its clock.
+      // Saves a poll that fills a batch (`demand.waitMs` > 0), so that `takeMany` can wait for it. Skips this on a
+      // `TestQueue` (which has `whenReady`), where a poll times out only when the test advances its clock.
       if (demand.waitMs && this.#context.backend.whenReady === undefined) this.#batchPoll = call;
     });
   }
@@ -284,8 +285,8 @@ export class Fetcher {
     const wait = leftMs < this.#settings.request.waitMs && { waitMs: leftMs };
     if (leftMs > 0) return { max, ...(max > takers && { ahead: max - takers }), ...wait };
     if (performance.now() - this.#servedTakersAt > REFILL_MS) return null;
-    // No taker waits, so this call only prefetches. It uses `waitMs: 0`, because only one lease call runs at a time. A
-    // long poll would block the next taker's call, and only that call can lease from topics with limits.
+    // No taker waits, so this call only prefetches. `waitMs: 0` keeps it from blocking the next taker's call, as only
+    // one lease call runs at a time. That taker needs its own call, because a prefetch skips topics with limits.
     return this.#hasMore && room > target / 2 ? { max: room, ahead: room, waitMs: 0 } : null;
   }
 

@@ -42,7 +42,9 @@ export function proxyFor(target: URL, env: Readonly<Record<string, string | unde
   );
 }
 
-/** Whether an entry of NO_PROXY covers an address: `*`, a domain with its subdomains, a host and port, or an IP range. */
+/**
+ * Whether an entry of NO_PROXY covers an address: `*`, a domain with its subdomains, a host and port, or an IP range.
+ */
 function matches(entry: string, target: URL): boolean {
   const host = target.hostname.replace(/^\[|\]$/g, '');
   const [network = '', bits] = entry.split('/');

@@ -1,4 +1,7 @@
-/** A handler scope is the asynchronous context of one call of a handler. It tells the client which calls come from a handler. */
+/**
+ * A handler scope is the asynchronous context of one call of a handler. It tells the client which calls come from a
+ * handler.
+ */
 import { AsyncLocalStorage, AsyncResource } from 'node:async_hooks';
 
 export interface HandlerScope {

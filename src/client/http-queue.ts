@@ -70,8 +70,8 @@ const PROXY_REFUSALS: Readonly<Record<number, ErrorCode>> = {
 };
 
 /**
- * Replaces `PROXY_REFUSALS` for a worker's calls: every status but 413 counts as an outage, and is retried. A permanent
- * error for one 403 from a firewall would stop the worker, or dead-letter finished tasks.
+ * Replaces `PROXY_REFUSALS` for the routes under `/v1/leases`. Every proxy status but 413 counts as an outage, so the
+ * worker retries. Otherwise a single 403 from a firewall could stop the worker, or dead-letter a finished task.
  */
 const WORKER_REFUSALS: typeof PROXY_REFUSALS = { 413: 'body-too-large' };
 
@@ -86,7 +86,9 @@ export interface HttpQueueOptions {
   readonly tls?: TlsSource | undefined;
 }
 
-/** The client of a remote queue. A call rejects with the server's QueueError, or a ConnectionError if no server answers. */
+/**
+ * The client of a remote queue. A call rejects with the server's QueueError, or a ConnectionError if no server answers.
+ */
 export class HttpQueue extends classWith<Methods, Derived>(DERIVED) implements QueueCalls {
   readonly #transport: HttpTransport;
   readonly #timeoutMs: number;
@@ -234,7 +236,10 @@ export class HttpQueue extends classWith<Methods, Derived>(DERIVED) implements Q
     return route.decode(this.#read(answer, route)) as Output<N>;
   }
 
-  /** Parses a response. @throws QueueError from the server; ConnectionError if the response does not come from Ebbmark */
+  /**
+   * Parses a response.
+   * @throws QueueError from the server; ConnectionError if the response does not come from Ebbmark
+   */
   #read({ status, text }: HttpAnswer, route?: Route): unknown {
     const answer = parseJson(text);
     if (status >= 200 && status < 300 && (route?.isOwn(status, answer) ?? answer !== undefined)) return answer;
@@ -283,7 +288,7 @@ function routeOf(name: HttpOperation) {
       };
     },
     proxyRefusals: template.startsWith('/v1/leases') ? WORKER_REFUSALS : PROXY_REFUSALS,
-    /** Whether a successful answer comes from Ebbmark. A gateway's maintenance page can have the status 200, and be JSON. */
+    /** Whether a 2xx answer comes from Ebbmark. A gateway's maintenance page can also be JSON with status 200. */
     isOwn(status: number, answer: unknown): boolean {
       if (output === undefined) return status === 204;
       if (typeof answer !== 'object' || answer === null) return false;

@@ -20,8 +20,8 @@ export interface HttpCall {
   /**
    * What an abort of the signal does:
    * - `destroy` destroys the request.
-   * - `half-close` half-closes the socket, which tells the server to end its long poll. A response that was already sent still
-   * arrives, so no leased task is lost. Without a response, the call returns null.
+   * - `half-close` half-closes the socket, which tells the server to end its long poll. A response that was already
+   *   sent still arrives, so no leased task is lost. Without a response, the call returns null.
    */
   readonly onAbort?: 'destroy' | 'half-close';
   /** Receives the download time of the answer, from the arrival of its headers to the end of its body. */

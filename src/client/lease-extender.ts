@@ -153,8 +153,9 @@ export class ActiveLease {
   }
 
   /**
-   * Leaves the lease to the standby while its settlement is on its way. On a slow uplink, that can take longer than the
-   * subscriber's time-out.
+   * Stops the regular extensions, and lets the standby extend the lease while the settlement is in flight.
+   * `#cover(null)` lets the standby continue past the subscriber's `maxRunMs`, because a large result may take longer
+   * to upload.
    */
   beginSettling(): void {
     if (this.#isKept && this.#extender.options.maxRunMs !== null) this.#cover(null);
@@ -204,7 +205,10 @@ export class ActiveLease {
     this.#listener.timedOut(new AttemptEndedError('timed-out', detail));
   }
 
-  /** Lets the standby step in if the next extension is late by a quarter of `leadMs`. */
+  /**
+   * Tells the standby when to extend this lease. The standby starts once the regular extension is `leadMs / 4` overdue.
+   * It stops `COVERED_LEASES` lease times from now, or `maxRunMs` from now if that is sooner.
+   */
   #cover(maxRunMs: number | null): void {
     const { leaseMs, leadMs, standby } = this.#extender.options;
     const extendAt = this.#askedAt + leaseMs - leadMs;

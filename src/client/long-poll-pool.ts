@@ -6,7 +6,8 @@ const LONGEST_SHORT_MS = 1_000;
 const SHORTEST_MS = 100;
 
 /**
- * Shares a limited number of connections among the waits of a client, such as `result()`. Each poll occupies one connection.
+ * Shares a limited number of connections among the waits of a client, such as `result()`. Each poll occupies one
+ * connection.
  *
  * - Half of the connections serve long polls. Every call uses one of these while any is free.
  * - A quarter serves the first poll of each call that finds those busy. This poll returns at once, so a task that has
@@ -79,7 +80,8 @@ export async function pollUntil<T>(
     const [queuedAt, earlierOutage] = [performance.now(), polls.outage];
     const { answer, isEarly } = await polls.take(signal, isFirst, async (longestMs) => {
       const askedAt = performance.now();
-      // In an outage, the time in the queue counts too. Otherwise each group of polls would add another `retryMs`.
+      // If another poll ran out of retries while this poll waited for a connection, subtracts that wait from `retryMs`.
+      // Otherwise, in an outage, the third poll in line for a connection would fail only after 3 × `retryMs`.
       const outage = polls.outage === earlierOutage ? null : polls.outage;
       const retryLeftMs = outage === null ? retryMs : retryMs - (askedAt - queuedAt);
       if (retryLeftMs <= 0 && outage instanceof ConnectionError) throw outage;

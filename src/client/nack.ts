@@ -7,8 +7,8 @@ import { isInstance } from '../core/errors.ts';
 export type Nack = Omit<NonNullable<SettleRequest['nack']>[number], 'leaseId'>;
 
 /**
- * The property with which an error sets fields of its nack. The symbol is global, because a handler's error may come from
- * another copy of this package.
+ * The property with which an error sets fields of its nack. The symbol is global, because a handler's error may come
+ * from another copy of this package.
  */
 export const NACK: unique symbol = Symbol.for('ebbmark.nack');
 

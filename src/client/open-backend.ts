@@ -5,7 +5,10 @@ import type { Client } from './client.ts';
 import { HttpQueue } from './http-queue.ts';
 import { checkKey, keyFromEnvironment } from './key.ts';
 
-/** A client, the address of a server, or a queue that was opened in this process. A client brings its own key and certificates. */
+/**
+ * A client, the address of a server, or a queue that was opened in this process. A client brings its own key and
+ * certificates.
+ */
 // biome-ignore lint/suspicious/noExplicitAny: a client with any topics
 export type QueueSource = Client<any> | string | URL | Backend;
 

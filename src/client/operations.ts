@@ -141,13 +141,16 @@ export class Operations {
     }, this.#closing);
   }
 
-  /** Carries out a wait as a series of polls, so that any number of waits share a few connections. Null: the call does not wait. */
+  /**
+   * Runs a waiting `task` or `drained` call as a series of polls, so that many such calls can share a few connections.
+   * @returns null if the call does not wait
+   */
   #wait(name: ClientOperation, args: readonly unknown[]): Promise<unknown> | null {
     if (name !== 'task' && name !== 'drained') return null;
     const [index, waits] = name === 'task' ? ([2, 'waitMs'] as const) : ([1, 'timeoutMs'] as const);
     const options = (args[index] ?? {}) as { [N in typeof waits]?: number } & { signal?: AbortSignal };
     const forMs = options[waits] ?? (name === 'drained' ? Number.POSITIVE_INFINITY : 0);
-    // Leaves a zero or invalid duration, such as -1 or NaN, to one plain call. The queue then validates the value.
+    // Skips polling if `forMs` is 0 or invalid, such as -1. `#call` then sends one request, which the queue validates.
     if (!(forMs > 0)) return null;
     const { controller, unlink } = abortedBy(this.#closing, options.signal);
     const { signal } = controller;

@@ -2,7 +2,7 @@ import { sleep } from './abort.ts';
 import type { Backend } from './backend.ts';
 import { isRefusal } from './errors.ts';
 
-/** Caps the reconnection delay of workers with a long `returnAfterMs`. */
+/** A worker reconnects after 10–30 % of this time, or of `returnAfterMs` if that is shorter. */
 const MAX_RECONNECT_WINDOW_MS = 10_000;
 
 /**

@@ -2,9 +2,11 @@
  * The publish batcher combines the tasks of all publishers and topics of a client into a few calls of `enqueueMany`.
  *
  * - **Order.** A topic is in at most one call at a time, so the queue gets its tasks in order. Topics take turns.
- * - **Exactly once.** Each call in flight has its own producer, which numbers the tasks. So a retry stores nothing twice.
+ * - **Exactly once.** Each call in flight has its own producer, which numbers the tasks. So a retry stores nothing
+ *   twice.
  * - **Pipelining.** The next call leaves before the callers get their results. So the server works while they do.
- * - **Splitting.** If a proxy or the server refuses a whole call for its size or for one task, the batcher sends the halves.
+ * - **Splitting.** If a proxy or the server refuses a whole call for its size or for one task, the batcher sends the
+ *   halves.
  */
 import { randomUUID } from 'node:crypto';
 import { type Context, context, ROOT_CONTEXT } from '@opentelemetry/api';
@@ -16,11 +18,11 @@ import type { ClientContext } from './context.ts';
 import { isTransient } from './errors.ts';
 import { Fifo } from './fifo.ts';
 
-/** The maximum number of concurrent calls, and so of connections. More would add load to a server that is already slow. */
+/** The most concurrent calls, and so connections. More would add load to a server that is already slow. */
 const CALLS = 4;
 /** The most tasks in one call. A topic's calls run one after another, so this caps its tasks per commit too. */
 const CALL_TASKS = 500;
-/** The maximum size of the tasks in one call. With its envelope, the call stays below the 1 MiB that nginx allows by default. */
+/** The most bytes of tasks in one call. The whole request then fits nginx's default limit of 1 MiB. */
 const CALL_BYTES = 1_000_000;
 /** How long `#maxBytes` stays lowered after `body-too-large`. It resets, because a proxy's limit may be temporary. */
 const SHRINK_MS = 60_000;
@@ -192,8 +194,8 @@ export class PublishBatcher {
   #enqueue(batch: readonly Waiting[], producer: Producer): Promise<readonly EnqueueResult[]> {
     const { connection, enqueueJson, retryMs } = this.#context;
     const texts = batch.map(({ text }) => text);
-    // Stops retrying halfway through `RECEIPT_MS`, the time in which the queue recognizes a repeated call. Uses the
-    // wall clock, which also runs while the machine sleeps.
+    // Retries for at most half of `RECEIPT_MS`. After `RECEIPT_MS` the queue forgets the call, and a retry could store
+    // the tasks twice. Uses `Date.now()`, because it also counts the time that the machine sleeps.
     const safeUntil = Date.now() + RECEIPT_MS / 2;
     const retry = { forMs: retryMs, signal: this.#closing, isRepeatable: () => Date.now() < safeUntil };
     // A call with several tasks has no single parent span.

@@ -87,16 +87,16 @@ export class Publisher<T = AnyTopics> extends Drainable {
    *
    *     await publisher.publish('mail/welcome', { to: 'ada@example.org' }, { priority: 9 });
    *
-   * While no server answers, this tries again for `retryMs`, by default for 60 seconds. In a web handler, use a client with
-   * a short `retryMs`, such as 2,000, so that requests do not pile up.
+   * While no server answers, this tries again for `retryMs`, by default for 60 seconds. In a web handler, use a client
+   * with a short `retryMs`, such as 2,000, so that requests do not pile up.
    *
-   * If an answer is lost, the client retries, and the task is still stored only once. The tasks of one topic are stored in the
-   * order of their publishes, also if you do not await them.
+   * If an answer is lost, the client retries, and the task is still stored only once. The tasks of one topic are stored
+   * in the order of their publishes, also if you do not await them.
    *
    * @param payload a JSON value, or bytes. The client copies it at once.
    * @returns the task, once it is on disk
-   * @throws QueueError if the queue refuses the task. `topic-full` and `store-full`: there is no room until workers complete other
-   *   tasks. `outcome-unknown`: the task may have been stored.
+   * @throws QueueError if the queue refuses the task. `topic-full` and `store-full`: there is no room until workers
+   *   complete other tasks. `outcome-unknown`: the task may have been stored.
    * @throws ConnectionError if no server can be reached for `retryMs`
    * @throws ClientDrainingError, ClientClosedError
    */
@@ -109,11 +109,15 @@ export class Publisher<T = AnyTopics> extends Drainable {
   }
 
   /**
-   * Publishes the tasks of any iterable or stream. It reads only a few thousand tasks ahead, so the source can be of any size.
+   * Publishes the tasks of any iterable or stream. It reads only a few thousand tasks ahead, so the source can be of
+   * any size.
    *
-   *     await publisher.publishMany(links.map((url) => ({ topic: `crawl/${new URL(url).host}`, payload: url, messageId: url })));
+   *     await publisher.publishMany(
+   *       links.map((url) => ({ topic: `crawl/${new URL(url).host}`, payload: url, messageId: url })),
+   *     );
    *
-   * After an error it stops reading, waits for the tasks under way, and rejects. Tasks before and after the failed one may be stored.
+   * After an error it stops reading, waits for the tasks under way, and rejects. Tasks before and after the failed one
+   * may be stored.
    *
    * @returns the counts, once all tasks are on disk
    * @throws the errors of `publish`, of the iterable, and of `onRefused`
@@ -213,7 +217,10 @@ export class Publisher<T = AnyTopics> extends Drainable {
   }
 }
 
-/** Writes a task as JSON, so that later changes of the caller's objects cannot reach it. @throws QueueError `invalid-input` */
+/**
+ * Serializes a task now, because the caller may change its objects before the task is sent.
+ * @throws QueueError `invalid-input`
+ */
 function taskJson(topic: string, payload: unknown, options: PublishOptions): string {
   const fields = { topic, ...withoutUnits(options) };
   if (payload instanceof Uint8Array) return jsonText(toWire({ ...fields, payload }), '');

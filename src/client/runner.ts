@@ -1,4 +1,4 @@
-/** The runner calls the handlers of one subscriber, and settles their tasks. It never waits long for a handler that was aborted. */
+/** The runner calls one subscriber's handlers, and settles their tasks. It stops waiting for a hung handler. */
 import { read } from '../core/attempt-error.ts';
 import { invalid, textOfError } from '../core/errors.ts';
 import { processing } from '../telemetry/spans.ts';
@@ -98,7 +98,9 @@ export class Runner {
     return [...this.#running].flat();
   }
 
-  /** Runs a handler and starts the settlements. Resolves when the slot is free, without waiting for them. Never rejects. */
+  /**
+   * Runs a handler and starts the settlements. Resolves when the slot is free, without waiting for them. Never rejects.
+   */
   async run(tasks: readonly Delivery[], work: Work): Promise<void> {
     this.#host.beginWork();
     this.#running.add(tasks);

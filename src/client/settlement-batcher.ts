@@ -56,7 +56,9 @@ export class SettlementBatcher<I, O> {
     });
   }
 
-  /** Returns a promise for the end of the backlog, if the unsent items fill a batch by their size. */
+  /**
+   * Returns null if less than `BATCH_BYTES` is unsent. Otherwise returns a promise that resolves when there is room.
+   */
   untilRoom(): Promise<void> | null {
     return this.#bytes < BATCH_BYTES ? null : new Promise((resolve) => this.#onRoom.push(resolve));
   }

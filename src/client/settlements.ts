@@ -46,7 +46,7 @@ export class Settlements {
     this.#extendForMs = leadMs;
   }
 
-  /** Returns a promise while large settlements wait for a connection. It resolves when there is room for more. */
+  /** Backpressure for slots: returns a promise to await while too many bytes of settlements are unsent, else null. */
   readonly untilRoom = (): Promise<void> | null => this.#settlements.untilRoom();
 
   /** Completes a task. @throws QueueError `invalid-input` if the result is neither a JSON value nor bytes */
@@ -64,7 +64,10 @@ export class Settlements {
     return this.#add({ kind: 'nack', item }, bytesOf(leaseId) + failureBytes + length);
   }
 
-  /** Returns a task to the queue. @throws QueueError `invalid-input` if the payload is neither a JSON value nor bytes */
+  /**
+   * Returns a task to the queue.
+   * @throws QueueError `invalid-input` if the payload is neither a JSON value nor bytes
+   */
   release(leaseId: string, delayMs: number, asked: TaskChange): Promise<SettleItem> {
     const [change, length] = copyChange(asked);
     return this.#add(
@@ -121,7 +124,9 @@ export class Settlements {
     return entries.map((entry, at) => later.get(entry) ?? answers[at]!);
   }
 
-  /** Repeats entries in one call, which keeps their order, until the store can serve them all. */
+  /**
+   * Resends `entries` while any gets `store-unavailable`, for up to `#retryMs`. They share one call, to stay in order.
+   */
   #retry(entries: readonly Entry[]): Promise<readonly SettleItem[]> {
     const send = async () => allAvailable(await this.#settle(entries));
     return this.#connection.call(send, { forMs: this.#retryMs, signal: this.#closing });

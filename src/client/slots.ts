@@ -1,4 +1,7 @@
-/** The slots of one `run` or `runBatch`. A slot is a loop that takes tasks from the fetcher, and passes them to the runner. */
+/**
+ * The slots of one `run` or `runBatch`. A slot is a loop that takes tasks from the fetcher, and passes them to the
+ * runner.
+ */
 import { LEASE_TASKS } from '../core/bounds.ts';
 import type { Delivery } from './delivery.ts';
 import type { Fetcher } from './fetcher.ts';
@@ -20,7 +23,8 @@ export class Slots {
   /** The number of loops that occupy a slot. */
   #loops = 0;
   /**
-   * Set once `run` has rejected. Busy slots then take no further tasks, or a later run would exceed its concurrency.
+   * Set once `run` has rejected. Busy slots then take no further tasks. Otherwise, if the user calls `run` again, the
+   * old and the new slots together would exceed `concurrency`.
    */
   #hasFailed = false;
 
@@ -69,7 +73,8 @@ export class Slots {
         await runner.run(tasks, this.#work);
         fetcher.automaticPrefetch.finished(begunAt, tasks.length);
         if (runner.settling >= LEASE_TASKS) await runner.allSettled();
-        // Applies backpressure, because a finished task can still time out while its result waits for a slow uplink.
+        // Takes no new task while too many results are unsent. Otherwise results would pile up on a slow network, and
+        // finished tasks would time out before their acks arrive.
         const room = untilRoom();
         if (room !== null) await room;
       }

@@ -18,15 +18,17 @@ export interface PlainSubscriberOptions extends Pick<LeaseRequest, 'maxPerTopic'
    */
   readonly leaseMs?: number;
   /**
-   * The time-out of each attempt, in milliseconds from the start of its handler. If the task or its topic has a `maxRunMs` too,
-   * the shorter one applies. Default: none.
+   * The time-out of each attempt, in milliseconds from the start of its handler. If the task or its topic has a
+   * `maxRunMs` too, the shorter one applies. Default: none.
    */
   readonly maxRunMs?: number;
   /**
-   * The most tasks to lease ahead of free slots. Default: as many as the handlers of `run` finish in 100 milliseconds.
-   * The worker leases fewer if they would wait for more than a second. After three seconds of waiting, they go back
-   * behind the topic's other tasks. The queue never prefetches tasks with a time-out, last attempts, or tasks of topics
-   * with limits. Waiting could waste the time-out, the attempt or the limit.
+   * The most tasks to lease before a handler is free. Default: as many as the handlers of `run` finish in 100 ms.
+   *
+   * The worker prefetches fewer tasks if they would wait for more than a second. Once a task has waited for three
+   * seconds, all prefetched tasks go back behind their topic's other tasks.
+   *
+   * The queue never prefetches a task that has a time-out, is on its last attempt, or is in a topic with limits.
    */
   readonly prefetch?: number;
   /**
@@ -47,7 +49,10 @@ export interface RunOptions {
 export interface PlainBatchOptions extends RunOptions {
   /** The maximum number of tasks in a batch, at most 1,000. Default: 100. */
   readonly size?: number;
-  /** How long the first task of a batch waits for the batch to fill, in milliseconds; at most a tenth of a task's time-out. Default: 50. */
+  /**
+   * How long a batch waits for more tasks after its first one, in milliseconds. Default: 50. A task with a time-out
+   * waits for at most a tenth of that time-out.
+   */
   readonly waitMs?: number;
 }
 

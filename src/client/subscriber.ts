@@ -126,8 +126,8 @@ export class Subscriber<K extends Task = Task> extends Drainable implements Asyn
    *       await send(payload);
    *     });
    *
-   * @returns resolves when the subscriber is drained or closed. Rejects if the queue refuses to lease tasks, for example because the
-   *   API key is not for these topics.
+   * @returns resolves when the subscriber is drained or closed. Rejects if the queue refuses to lease tasks, for
+   *   example because the API key is not for these topics.
    * @throws QueueError `invalid-input` if an option is invalid
    */
   run(handler: Handler<K>, options: RunOptions = {}): Promise<void> {
@@ -138,7 +138,9 @@ export class Subscriber<K extends Task = Task> extends Drainable implements Asyn
   /**
    * Like `run`, but the handler gets up to `size` tasks at once. It can return an outcome for each.
    *
-   *     await subscriber.runBatch(async (tasks) => void (await insert(tasks.map(({ payload }) => payload))), { size: 500 });
+   *     await subscriber.runBatch(async (tasks) => {
+   *       await insert(tasks.map(({ payload }) => payload));
+   *     }, { size: 500 });
    */
   runBatch(handler: BatchHandler<K>, options: BatchOptions = {}): Promise<void> {
     const settings = batchSettings(handler, withoutUnits<PlainBatchOptions>(options));
@@ -165,7 +167,8 @@ export class Subscriber<K extends Task = Task> extends Drainable implements Asyn
    * The iteration ends when the subscriber is drained or closed. If the caller leaves it early, prefetched tasks are
    * released, and an unsettled last task fails.
    *
-   * @throws ClientDrainingError, ClientClosedError if the subscriber is already draining or closed when the iteration begins
+   * @throws ClientDrainingError, ClientClosedError if the subscriber is already draining or closed when the iteration
+   *   begins
    */
   [Symbol.asyncIterator](): AsyncIterableIterator<K> {
     const takers = new Set<Taker>();

@@ -52,8 +52,8 @@ export function admitSuspect(delivery: Delivery, leaseMs: number): boolean {
 }
 
 /**
- * Returns a promise that a suspect must await before it starts, or null for other tasks. It resolves when the snoozed
- * suspects are back in the queue. An earlier crash would cost each of them an attempt.
+ * Returns a promise that a suspect must await before it starts, or null for other tasks. It resolves when all `snoozes`
+ * have ended. Until then this worker still holds the snoozed tasks, so a crash would cost each an attempt.
  */
 export const clearanceOf = (delivery: Delivery): Promise<void> | null =>
   admitted.has(delivery) ? Promise.all(snoozes).then(() => {}) : null;

@@ -27,26 +27,30 @@ export interface Task<P = unknown, N extends string = string, R = unknown> {
   /** When the task was enqueued, in milliseconds since 1970, on the clock of the queue. */
   readonly enqueuedAt: number;
   /**
-   * Aborted within a second after the attempt has ended: by a time-out, a cancel, a purge, a lost lease or a drain. Its reason is
-   * an `AttemptEndedError`, whose `code` says which, or a `ClientClosedError`. Pass it to `fetch` and other long calls.
+   * Aborted within a second after the attempt has ended: by a time-out, a cancel, a purge, a lost lease or a drain. Its
+   * reason is an `AttemptEndedError`, whose `code` says which, or a `ClientClosedError`. Pass it to `fetch` and other
+   * long calls.
    */
   readonly signal: AbortSignal;
   /**
    * Completes the task. A handler need not call this: it can return the result.
    *
    * @param result any JSON value, or bytes. The publisher gets it from `result()`.
-   * @throws QueueError `lease-lost`: another worker may have the task. `result-too-large`, `invalid-input`: the result was refused,
-   *   but the worker keeps its lease, and can try again. `task-settled`: this worker has already settled the task.
+   * @throws QueueError `lease-lost`: another worker may have the task. `result-too-large`, `invalid-input`: the result
+   *   was refused, but the worker keeps its lease, and can try again. `task-settled`: this worker has already settled
+   *   the task.
    */
   success(result?: R): Promise<void>;
   /**
-   * Fails this attempt. The queue tries the task again after the topic's backoff. If no attempts are left, the task becomes a dead
-   * letter. A handler need not call this: it can throw the reason.
+   * Fails this attempt. The queue tries the task again after the topic's backoff. If no attempts are left, the task
+   * becomes a dead letter. A handler need not call this: it can throw the reason.
    *
-   * If the queue refuses a `fail`, `release` or `snooze`, and the handler then just returns, the attempt fails with that refusal.
+   * If the queue refuses a `fail`, `release` or `snooze`, and the handler then just returns, the attempt fails with
+   * that refusal.
    *
-   * @param reason an error or a text. The queue keeps its message, class, code, causes and stack. An `UnrecoverableError` makes
-   *   the task a dead letter at once, and a `RetryAfterError` chooses when it is tried again.
+   * @param reason an error or a text. The queue keeps its message, class, code, causes and stack. An
+   *   `UnrecoverableError` makes the task a dead letter at once, and a `RetryAfterError` chooses when it is tried
+   *   again.
    * @param change a new payload or priority for the next attempt
    * @throws QueueError `lease-lost`, `task-settled`
    */
@@ -87,9 +91,9 @@ type Optional<T> = T | void;
 type Returned<T> = Optional<T> | Promise<Optional<T>>;
 
 /**
- * Works on one task. When it returns, the task is complete, and the returned JSON value is its result. When it throws or
- * returns an Error, the task has failed, and is tried again later (see `Task.fail`).
- * Once the task's signal is aborted, neither counts.
+ * Works on one task. When it returns, the task is complete, and the returned JSON value is its result. When it throws
+ * or returns an Error, the task has failed, and is tried again later (see `Task.fail`). Once the task's signal is
+ * aborted, neither counts.
  */
 export type Handler<K extends Task> = (task: K) => Returned<TaskResult<K> | Error>;
 

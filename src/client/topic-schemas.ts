@@ -11,9 +11,11 @@ export type TopicSchemas = Readonly<Record<string, StandardSchemaV1>>;
  *     const topics = defineTopics({ 'mail/*': z.object({ to: z.email() }) });
  *     const client = new Client('http://127.0.0.1:8080', { topics });
  *
- * `publish` validates a payload, and sends it unchanged. The worker gets the schema's parsed output, including defaults.
+ * `publish` validates a payload, and sends it unchanged. The worker gets the schema's parsed output, including
+ * defaults.
  *
- * @param schemas by topic. Zod, Valibot, ArkType and all other libraries with Standard Schema (https://standardschema.dev) work.
+ * @param schemas by topic. Zod, Valibot, ArkType and all other libraries with Standard Schema
+ *   (https://standardschema.dev) work.
  * @throws QueueError `topic-invalid`; `invalid-input` if a value is not a schema
  */
 export function defineTopics<const T extends TopicSchemas>(schemas: T): T {
@@ -56,8 +58,8 @@ export class SchemaRegistry {
   }
 
   /**
-   * Expands a prefix without a schema into the defined topics below it. So the worker leases no tasks of topics that it
-   * does not know.
+   * Returns the topics to lease from. If a prefix such as `mail/*` has no schema, returns the defined topics below it,
+   * such as `mail/welcome`. So the worker leases no task that it has no schema for.
    */
   select(selector: string): readonly string[] {
     const { text, prefix } = checkSelector(selector);

@@ -1,4 +1,6 @@
-/** The types of payloads and results, by topic. They exist only in the compiler; `topic-schemas.ts` checks at run time. */
+/**
+ * The types of payloads and results, by topic. They exist only in the compiler; `topic-schemas.ts` checks at run time.
+ */
 import type { StandardSchemaV1 } from '@standard-schema/spec';
 import type { TaskInfo } from '../api/queue.ts';
 
@@ -9,8 +11,8 @@ export interface TopicType {
 }
 
 /**
- * The topics of a client, each with its types or with the schema of its payload. A name that ends with `*` stands for all topics
- * that begin with the rest.
+ * The topics of a client, each with its types or with the schema of its payload. A name that ends with `*` stands for
+ * all topics that begin with the rest.
  *
  *     new Client<{ 'mail/welcome': { payload: Mail; result: Receipt }; 'crawl/*': { payload: Page } }>();
  */
