@@ -80,6 +80,13 @@ function mayHave(facts: Facts, attempt: EnqueueAttempt, id: string): boolean {
 /** Each acknowledged task ends in a settled state that the history explains. */
 export function nothingLost(facts: Facts): readonly string[] {
   const violations: string[] = [];
+  // A server whose clock is ahead deletes tasks early. They stay deleted when a restart brings the right time back.
+  let highest = 0;
+  const highestClocks = new Map<number, number>();
+  for (const { n, began } of facts.history.calls) {
+    highest = Math.max(highest, began.clock);
+    highestClocks.set(n, highest);
+  }
   for (const task of facts.tasks.values()) {
     // A deduplicated enqueue is an acknowledgement too.
     const accepted = task.attempts.find(({ outcome }) => outcome === 'accepted' || outcome === 'known');
@@ -90,7 +97,7 @@ export function nothingLost(facts: Facts): readonly string[] {
       if (accepted === undefined && call.began.at < delivered) continue;
       const fault =
         info === null
-          ? unexplainedAbsence(facts, task, call.began.clock)
+          ? unexplainedAbsence(facts, task, highestClocks.get(call.n)!)
           : unexplainedState(facts, task, info, call.ended!.at);
       if (fault !== null) {
         violations.push(
