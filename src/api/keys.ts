@@ -233,7 +233,8 @@ export class Keyring implements KeyCalls {
       return this.#cache!;
     }
     try {
-      // Refreshes again if the cache is still stale. The shared read may have begun long ago, such as before a process pause.
+      // Callers share one refresh, which may have begun long ago, for example before a process pause. If the cache is
+      // still stale after that refresh, starts another.
       const fresh = refreshing.then(() => (this.#age() < STALE_MS ? undefined : this.#refresh()));
       await within(this.#env, STORE_TIMEOUT_MS, fresh, undefined);
     } catch (error) {

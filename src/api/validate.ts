@@ -299,9 +299,8 @@ export function checkLease(request: LeaseRequest): CheckedLease {
   const max = optionalInteger(request.max, '/max', 1, LEASE_TASKS) ?? 1;
   const ahead = optionalInteger(request.ahead, '/ahead', 0, LEASE_TASKS) ?? 0;
   const waitMs = optionalInteger(request.waitMs, '/waitMs', 0, WAIT_MS) ?? 0;
-  // A long poll must ask for at least one task that is not a prefetch (`ahead`). Some tasks, such as those of
-  // rate-limited topics, are never prefetched. They would wake a prefetch-only call again and again, and it could not
-  // take them (Q10).
+  // Refuses a long poll that only prefetches (`ahead >= max`). Such a call cannot lease some tasks, for example those
+  // of rate-limited topics. Those tasks would stay ready, and wake the call again and again (Q10).
   if (waitMs > 0 && ahead >= max) throw invalid('/ahead', ahead, `less than max (${max}) in a call that waits`, '0');
   return {
     names: selected === undefined ? null : unique(selected.filter((one) => !one.prefix)),

@@ -79,8 +79,8 @@ async function checkSuspect(audit: Audit, task: AnyTask): Promise<AnyTask | null
   const pointers = (await readPointers(audit, [task]))(task);
   const { byUid, byId } = pointers;
   if (!isFound(task, pointers)) {
-    // Looks for a duplicate of the task wherever its two `message` rows point. Also looks at the task's original place,
-    // which is encoded in its `taskId`.
+    // Looks for a duplicate in three places: the targets of the task's two `message` rows, and the task's original
+    // place. `taskId` ends with that original place.
     for (const place of [byUid?.place, byId?.place, task.taskId?.slice(task.uid.length + 1)]) {
       const other = place === undefined || place === placeOf(task) ? null : await taskAt(audit, { ...task, place });
       if (other !== null && other.status !== 'moved') return dropDuplicate(audit, task, other);

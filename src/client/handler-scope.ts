@@ -8,8 +8,8 @@ export interface HandlerScope {
   /** The handler's subscriber. */
   readonly owner: { isWindingDown(): boolean };
   /**
-   * Counts the work that this handler keeps open: 1 for itself, plus its tasks that have not ended. 0 once the handler
-   * has returned or counts as hung.
+   * While the handler runs, returns the number of its unfinished tasks, plus 1 for the handler itself. Returns 0 once
+   * the handler has finished or is considered hung.
    */
   work(): number;
 }

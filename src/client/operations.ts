@@ -46,8 +46,8 @@ type Typed = 'task' | 'taskByMessageId' | 'setSchedule';
 type OfQueue = Pick<QueueMethods, Exclude<ClientOperation & keyof QueueMethods, Typed>>;
 
 /**
- * The client's methods. The type maps over `QueueMethods`, so that editors show the docstrings of those methods.
- * Operations with the scope `filter` lose their last argument, the API key's prefixes, which only the server passes.
+ * The client's methods. The type maps over `QueueMethods`, so that editors show the docstrings of those methods. On the
+ * server, an operation with `scope: 'filter'` also takes the API key's prefixes. This type omits that argument.
  */
 type Methods = {
   readonly [N in keyof OfQueue]: (

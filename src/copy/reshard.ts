@@ -20,8 +20,8 @@ export interface Converter<Row> {
 }
 
 /**
- * A receipt records a producer's latest enqueues, to detect retries (Q6). It names no topics, so the copy cannot tell
- * which shard will get a retry. So this merges a producer's receipts, and gives the result to every target shard.
+ * Merges each producer's receipts, and copies the result to every target shard. A receipt records the producer's latest
+ * enqueues, to detect retries (Q6). Every shard needs it, because it does not say which topics a retry will go to.
  */
 const receipts: Converter<ProducerRow> = {
   isUnchanged: ({ source, target }) => source.shards === target.shards,

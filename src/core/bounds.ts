@@ -96,7 +96,7 @@ export const KEY_TIME = {
   sliceMs: 1,
   /** How long a call may block the event loop without a penalty for its key. */
   freeMs: 4,
-  /** The penalty factor. A key's penalty grows by this multiple of the time by which a call exceeds `freeMs`. */
+  /** Each millisecond that a call runs beyond `freeMs` adds this many milliseconds to its key's penalty. */
   pauseFactor: 200,
   /** The penalty that a key may accumulate before the scheduler pauses it. This allows a few large calls. */
   creditMs: 20_000,

@@ -506,8 +506,8 @@ export class Engine {
     // While commits fail, gives up after finding `KNOBS.stepRows` topics that cannot be evicted. Many topics need a
     // commit before their eviction, and checking all of them each time would be slow.
     residents.evict(this.commits.inFlight, true, this.commits.isFailing ? KNOBS.stepRows : Number.POSITIVE_INFINITY);
-    // A pin protects the rows of a running call from eviction. If memory is still over budget, this retries the
-    // eviction when the oldest pin ends. That takes a commit, because eviction runs only after commits.
+    // Running calls pin their rows, which can keep memory over budget. In that case, requests a commit when the oldest
+    // pin ends. The commit triggers another eviction.
     const pin = residents.isOverBudget ? residents.cache.oldestPin : undefined;
     if (pin !== undefined) pin.onEnd = () => void this.commits.join();
   }

@@ -3,8 +3,8 @@ import type { Settings } from './context.ts';
 import type { InputInfo, SinkPort } from './ports.ts';
 
 /**
- * Warns of new inputs that have the name of a partly stored one. Such an input is often a corrected file, whose good
- * records will be stored twice. The pipeline still reads it, because it could also have entirely new records.
+ * Warns if a new input has the same name as an earlier, partly stored input. The new input is often a corrected file,
+ * so some records may be stored twice. The pipeline still reads it, because it may also contain new records.
  */
 export async function warnOfEarlierVersions(
   { sink, name: pipeline, log }: Settings & { readonly sink: Pick<SinkPort<never>, 'partlyStored'> },

@@ -187,8 +187,8 @@ export class Relay {
   /** Makes one enqueue call. Null: the queue refused the whole batch, but may accept it in smaller parts. */
   async #enqueue(topic: string, items: readonly Item[]): Promise<readonly EnqueueResult[] | null> {
     const tasks = items.map(({ task }) => task);
-    // Stopping the relay aborts only the back-off. A running call may store its tasks, whose rows must then be deleted.
-    // Retries end after LEAD_MS, when another relay may have taken over.
+    // A stopping relay aborts the back-off, but waits for a running enqueue. If that enqueue succeeds, the relay must
+    // still delete the outbox rows. Retries end after LEAD_MS, when another relay may have taken over.
     const retry = { forMs: LEAD_MS, signal: NEVER, backoffSignal: this.#signal };
     try {
       return await this.#connection.call(() => this.#backend.enqueue(topic, tasks), retry);

@@ -59,8 +59,8 @@ export interface Sending<T> {
   /** Whether the caller passed a list. */
   readonly isBatch: boolean;
   /**
-   * The span's kind if every task already has a trace context: CLIENT in a client, INTERNAL in the queue. If any task
-   * lacks a context, the kind is PRODUCER.
+   * The span kind to use instead of PRODUCER when all tasks already have a trace context. A client passes CLIENT, and
+   * the queue passes INTERNAL.
    */
   readonly kindOtherwise: SpanKind;
 }

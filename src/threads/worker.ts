@@ -74,7 +74,10 @@ function replyWith(result: unknown): Reply {
   }
 }
 
-/** Copies bytes, which reach a process as a view of the whole message. A handler may read their `buffer`. */
+/**
+ * Copies a byte array into its own buffer. In a child process, the array arrives as a view into the whole IPC message.
+ * Without the copy, a handler that reads `.buffer` would see unrelated bytes.
+ */
 const withOwnBuffer = <T>(value: T) =>
   value instanceof Uint8Array && value.byteOffset > 0 ? new Uint8Array(value) : value;
 

@@ -223,7 +223,10 @@ interface Column extends Omit<CatalogColumn, 'output'> {
   readonly format: Format | undefined;
 }
 
-/** Casts a money parameter to `numeric`. As `money`, its text would follow the locale: in German, `9.99` is 999. */
+/**
+ * Casts a money parameter to `numeric`. PostgreSQL parses `money` by locale, so a German database would read `9.99` as
+ * 999.
+ */
 const castOf = ({ isMoney, category }: Column): string => (isMoney ? `::numeric${category === 'A' ? '[]' : ''}` : '');
 
 /** The type categories that accept objects and arrays: strings (`S`), and JSON or extension types like vector (`U`). */

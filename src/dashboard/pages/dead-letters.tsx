@@ -33,7 +33,7 @@ export function DeadLetters({ query }: { readonly query: URLSearchParams }) {
   // Whether dead letters arrived after `at`, when the server chose the topics to read. If so, the groups may be
   // incomplete, because more may have arrived in other topics.
   const hasLater = groups.some(({ last }) => last.at > at);
-  // Whether the groups count every dead letter. Servers report only their largest groups, so `grouped` may be too low.
+  // Whether the groups cover every dead letter. `grouped` is less than `read` if a server left out its smaller groups.
   const isAll = !isSample && !hasLater && grouped === read;
   const coverage = isSample
     ? ` The groups count a sample of ${count(grouped)}: the newest in some topics with many or recent failures.`

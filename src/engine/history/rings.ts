@@ -13,7 +13,7 @@ export const YESTERDAY = { from: 47, to: 24 } as const;
 /** An idle queue still records one interval this often. A longer gap means that no server was running. */
 export const HEARTBEAT_MS = 300_000;
 
-/** A trend compares at most this much time with the same time yesterday. */
+/** The maximum length of a trend's window. A trend compares that window with the same hours yesterday. */
 export const TREND_MS = 7_200_000;
 
 /**

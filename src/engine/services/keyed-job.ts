@@ -49,8 +49,8 @@ export class KeyedJob implements Service, SystemTimer {
   /** How often each key has failed in a row. */
   readonly #failures = new Map<string, number>();
   /**
-   * One retry timer for each key in its back-off. If a bug loses a key's timer, `has(key)` becomes false. That lets the
-   * rescuer see that the key's work has stalled.
+   * The retry timers of failed keys. `has(key)` checks these timers directly, so that the rescuer notices if a bug
+   * loses a timer.
    */
   readonly #retries: TimerQueue<string>;
   /** The scheduled start of waiting keys, with the monotonic time at which it was requested. */

@@ -101,8 +101,8 @@ export function trackSize(
 function trackTimes(draft: CheckpointDraft, before: TaskRow | null, after: TaskRow): void {
   if (draft.ready === 0) draft.readySince = null;
   else if (draft.readySince === null) draft.readySince = after.changedAt;
-  // Advances `readySince` when the first waiting task changes, usually by a lease. The tasks behind it are no older.
-  // Moves and expiries do not count: they happen without workers, and would hide that the log is stuck.
+  // When the oldest ready task changes, usually by a lease, `readySince` advances to the time that task became ready.
+  // Moves and expiries are ignored: they need no worker, so they would make a stuck log look healthy.
   else if (
     before?.id === draft.scanCursor &&
     isUntouched(before) &&

@@ -8,7 +8,7 @@ import { lastAnswer } from '../errors/lingering-close.ts';
 
 /** A body may arrive in 4,096 pieces, plus one per 512 bytes. Usual TCP segments are larger than 512 bytes. */
 const PIECES = { free: 4_096, bytes: 512 };
-/** The first this many pieces of a body pass unchanged. Later small pieces are joined, up to this many per Buffer. */
+/** Once a body has this many pieces, `push` starts to join small pieces. Also the maximum number in one join. */
 const JOINED_PIECES = 64;
 
 const TOO_MANY_PIECES = lastAnswer(

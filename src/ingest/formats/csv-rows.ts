@@ -43,7 +43,7 @@ const [TAB, NEWLINE, RETURN, SPACE] = [9, 10, 13, 32];
 const asUtf8 = (bytes: Buffer, encoding: Encoding): Buffer =>
   encoding === 'utf8' ? bytes : Buffer.from(decode(bytes, encoding));
 
-/** For each byte of Windows-1252, its length in UTF-8. */
+/** Maps each Windows-1252 byte to the number of bytes that its character takes in UTF-8. */
 const UTF8_LENGTHS = Uint8Array.from({ length: 256 }, (_, byte) => asUtf8(Buffer.of(byte), 'latin1').length);
 
 /** Counts how many leading bytes of `chunks` become `utf8Length` bytes when converted to UTF-8. */

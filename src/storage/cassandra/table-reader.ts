@@ -225,8 +225,8 @@ const nameIn = ({ topic, prefix }: RowsQuery['key']): string => String(topic ?? 
 const isPlaceholder = ({ version }: Cells): boolean => version === 0;
 
 /**
- * Whether the rows of an engine table are stored in the wide table `checkpoint`. A partition of that wide table has at
- * most 13 rows, so a read fetches the whole partition.
+ * Whether a table is `checkpoint` or `topic`. Cassandra stores both in its `checkpoint` table, in one partition per
+ * topic. That partition has at most 13 rows, so a read fetches all of them.
  */
 const isOfTopic = (table: Table): boolean => table === 'checkpoint' || table === 'topic';
 

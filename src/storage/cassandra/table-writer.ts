@@ -28,7 +28,7 @@ import { GRACE_S, wideTableOf } from './wide-tables.ts';
 const SHARED = { bytes: 5 * 1024, partitions: 10 };
 /** The seconds added to each TTL, because the nodes' clocks may differ. */
 const EXPIRY_SLACK_S = 60;
-/** The minimum TTL. A row that expired sooner would count as a tombstone until `gc_grace_seconds` had passed. */
+/** The minimum TTL. It exceeds `gc_grace_seconds`, because a row with a shorter TTL would linger as a tombstone. */
 const MIN_TTL_S = GRACE_S + EXPIRY_SLACK_S;
 /** The latest expiry that Cassandra can store in 32 bits (January 2038), in seconds since 1970. */
 const LAST_EXPIRY_S = 2 ** 31 - 2;

@@ -84,8 +84,8 @@ function faultOf(
       if (hasLaterTransaction && isCommit) laterCommits++;
     } else if (hasCurrentSalt && isStored(computed)) onFrame(frame.getUint32(0), offset + FRAME_HEADER_BYTES, isCommit);
     else bad = number;
-    // A wrong checksum marks this frame as damaged (torn). The exception is the frame right after a commit frame.
-    // SQLite reuses the WAL file, so that frame may be an intact leftover of an older transaction.
+    // A frame with a wrong checksum is torn (damaged), unless it directly follows a commit. After a commit, the frame
+    // may just be left over from an older transaction, because SQLite reuses the WAL file.
     const isTorn = !isStored(computed) && !previous.isCommit;
     previous = { stored: [frame.getUint32(16), frame.getUint32(20)], isCommit, isTorn };
   }

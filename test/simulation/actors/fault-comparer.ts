@@ -71,7 +71,8 @@ export class FaultComparer extends Client<World> {
     for (; ; await this.sleep(200)) {
       const known = deployment.unansweredRpcs?.().length;
       const answer = await this.call('other', { what: String(invoke) }, invoke);
-      // Gives up if a call between servers got no answer. It may have run twice, with a different second answer.
+      // Gives up if an RPC between servers got no answer. A retry may have run the call twice, so `answer` may describe
+      // only the second run.
       const unanswered = deployment.unansweredRpcs?.().slice(known) ?? [];
       const mayBeRepeated = unanswered.some(({ method }) => !HARMLESS_RPCS.includes(method));
       if (answer.kind === 'lost' || mayBeRepeated || this.world.servers.clock >= deadline) throw new UnknownState();
