@@ -105,9 +105,7 @@ async function enqueue(
     await enqueueLines(queue, options, topic, rest);
     return;
   }
-  if (options.bytes && options.file === undefined)
-    throw usage('--bytes needs --file; for example: --file cat.png --bytes');
-  const task = { ...rest, payload: payload !== undefined ? payload : await payloadOf(options) };
+  const task = { ...rest, payload: await payloadOf(options, payload) };
   const result = (await queue.enqueue(topic, [task], definedFields({ idempotencyKey: options.idempotencyKey })))[0]!;
   print(options, result, () => resultText(result));
   if (result.id === null) partlyRefused([result.code]);
@@ -126,9 +124,16 @@ function resultText(result: EnqueueResult): string {
   return `${result.id}  (${what}: the task with this message id)`;
 }
 
-/** Reads the payload from the file that `--file` names. */
-export async function payloadOf(options: Pick<EnqueueFlags, 'file' | 'bytes'>): Promise<TaskPayload> {
-  const path = options.file!;
+/** Reads the payload from the file that `--file` names. Without that flag, returns the command's argument. */
+export async function payloadOf(
+  options: Pick<EnqueueFlags, 'file' | 'bytes'>,
+  argument: JsonValue = null,
+): Promise<TaskPayload> {
+  const path = options.file;
+  if (path === undefined) {
+    if (options.bytes) throw usage('--bytes needs --file; for example: --file cat.png --bytes');
+    return argument;
+  }
   const bytes = await (path === '-' ? buffer(process.stdin) : readFile(path)).catch((error: Error) => {
     throw new CommandError(`${path} cannot be read: ${error.message}`);
   });

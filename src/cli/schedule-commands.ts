@@ -58,7 +58,7 @@ export function addScheduleCommands(program: Command, env: Environment): void {
     async ({ queue }, options: SetFlags, name: string, topic: string, pattern: string, given?: JsonValue) => {
       if (given !== undefined && options.file !== undefined)
         throw usage('Give one payload: as an argument or with --file, not both.');
-      const payload = options.file === undefined ? (given ?? null) : await payloadOf(options);
+      const payload = await payloadOf(options, given);
       const info = await queue.setSchedule(name, { topic, pattern, payload, ...fields() });
       print(options, info, () => scheduleText(info));
     },

@@ -307,6 +307,7 @@ describe('schedules', () => {
     expect(zone).toMatchObject(failed(2, '"Berlin" is not the IANA name'));
     const two = await set('s', 't', '@daily', '1', '--file', '-');
     expect(two).toMatchObject(failed(2, 'Give one payload'));
+    expect(await set('s', 't', '@daily', '1', '--bytes')).toMatchObject(failed(2, '--bytes needs --file'));
     expect(await set('s', 'a*', '@daily', '1')).toMatchObject({ code: 2 });
   });
 });
