@@ -171,3 +171,21 @@ test("a peer's report shows a high tier whose topics the round skips (Q7)", asyn
   expect((await server.queue.ready({ order: 'priority' }))[9]).toBe(1);
   expect(reads.mock.calls.length).toBeLessThan(10);
 });
+
+test('the search of a waiting call goes on after a call of another feed has leased the found task', async () => {
+  setKnobs({ indexPageTopics: 4 });
+  const server = await started();
+  for (const prefix of ['a/', 'p/a/', 'p/c/']) {
+    await server.queue.configure(`${prefix}*`, { blockedUntil: server.clock.now + 60 * MINUTE });
+    await fill(server.queue, namesOf(prefix, 60));
+  }
+  const { id } = await server.queue.enqueue('p/b', { payload: 1 });
+  await fill(server.queue, ['p/d'], 1, { priority: 3 });
+  const queue = await restart(server, { topicBytes: 280_000, soon: setImmediate });
+  // With its task in the cache, the first woken call leases `p/b` at once.
+  await queue.task('p/b', id!);
+  const calls = [{ priorities: [5] }, { topics: ['p/*'] }].map((one) => queue.lease({ ...one, waitMs: MINUTE }));
+  for (let turn = 0; turn < 500; turn++) await server.settle();
+  expect(queue.status().leased).toBe(2);
+  expect(await Promise.all(calls)).toMatchObject([[{ topic: 'p/b' }], [{ topic: 'p/d' }]]);
+});

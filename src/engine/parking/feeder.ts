@@ -319,8 +319,11 @@ export class Feeder {
       if (feed.isComplete) return;
       await topicScan.pause(feed.prefix);
       const isWanted = env.monotonic() < feed.wantedAt + KEEP_READING_MS || scheduler.waiters.selectAll(feed.prefix);
-      if (feed.line.size === 0 && !feed.isComplete && isWanted && !scheduler.waiters.isStopped)
-        void this.#step(feed, topics);
+      const [found] = feed.line.keys();
+      // A call of another feed may have leased the tasks that this step found. This feed's waiting calls must still
+      // wake up, because only they clear its line and continue its search.
+      if (found !== undefined) scheduler.waiters.wakeFor(found, (request) => isServedBy(request, feed));
+      else if (!feed.isComplete && isWanted && !scheduler.waiters.isStopped) void this.#step(feed, topics);
     };
     feed.stepping.then(goOn, (error: unknown) => {
       if (scheduler.waiters.isStopped) return;
@@ -358,6 +361,13 @@ const nameOfTiers = (tiers: Selection['tiers']): string => (tiers === null ? '' 
 
 const selects = ({ prefixes, tiers }: Selection, feed: Feed): boolean =>
   prefixes.includes(feed.prefix) && nameOfTiers(tiers) === nameOfTiers(feed.tiers);
+
+/** Whether a request uses a feed. With `order: 'priority'`, it uses one feed for each of its tiers. */
+function isServedBy(request: Request, feed: Feed): boolean {
+  if (request.order !== 'priority') return selects(request, feed);
+  const isOfTier = feed.tiers?.size === 1 && [...feed.tiers].every((tier) => request.tiers?.has(tier) ?? true);
+  return isOfTier && request.prefixes.includes(feed.prefix);
+}
 
 /** Interleaves several lists, and returns the first `count` distinct topics. */
 function interleave(lists: readonly (readonly Topic[])[], count: number): readonly Topic[] {

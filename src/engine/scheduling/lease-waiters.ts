@@ -135,8 +135,9 @@ export class LeaseWaiters {
   }
 
   /** Wakes all waiters that select a topic. Use it if the topic is not resident, so that its tasks are unknown. */
-  wakeFor(topic: string): void {
-    for (const waiter of this.of(topic)) this.#wake(waiter, this.#woken.get(waiter) ?? null);
+  wakeFor(topic: string, isAffected: (request: CheckedLease) => boolean = () => true): void {
+    for (const waiter of this.of(topic))
+      if (isAffected(waiter.request)) this.#wake(waiter, this.#woken.get(waiter) ?? null);
   }
 
   /** Removes all waiters. Waiters that are added later are removed at once. */
