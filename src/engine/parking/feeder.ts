@@ -15,6 +15,7 @@ import { minimalPrefixes } from '../../core/api-key.ts';
 import { ALL_TIERS, TIERS } from '../../core/bounds.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { fnv1a, shardOf } from '../../core/message-keys.ts';
+import type { Waiter } from '../scheduling/lease-waiters.ts';
 import { allowsPrefetch, type Selection } from '../scheduling/ready-topics.ts';
 import { TimerQueue } from '../scheduling/timer-queue.ts';
 import { CacheMiss, forAll } from '../state/cache-miss.ts';
@@ -46,6 +47,8 @@ export class Feeder {
     sizeCalculation: (_, name) => 100 + name.length,
   });
   #turns = 0;
+  /** One entry for each step of a feed, until the pause after that step is over. */
+  readonly #searches = new Set<{ readonly feed: Feed }>();
   readonly retryTimer: TimerQueue<'all'>;
 
   constructor(engine: ParkingContext, onFailure: (error: unknown) => void) {
@@ -215,7 +218,8 @@ export class Feeder {
     const { scheduler } = this.#engine;
     if (!scheduler.isLeasable(topic, null)) return;
     for (const feed of this.#feedsMissing(topic)) feed.invalidate(topic.shard);
-    scheduler.waiters.offer(topic, topic.readyRows);
+    // Wakes all calls. If a woken call leases elsewhere, the scheduler cannot offer an evicted topic to the next call.
+    scheduler.waiters.offer(topic, Number.POSITIVE_INFINITY);
   }
 
   /** Whether a feed has finished its search without finding this log's ready tasks. Used to detect lost wake-ups. */
@@ -226,6 +230,22 @@ export class Feeder {
     return [...this.#feeds.of(topic)].some(
       (feed) => (feed.tiers?.has(lane) ?? true) && feed.isCompleteIn(shard) && !feed.line.has(topic),
     );
+  }
+
+  /**
+   * Returns a call that waits for a parked log's ready tasks, although no search or retry will wake it. Used to detect
+   * lost wake-ups.
+   */
+  strandedWaiter(topic: string, { tier, ready, lane }: Pick<Log, 'tier' | 'ready' | 'lane'>): Waiter | null {
+    const { scheduler, commits } = this.#engine;
+    if (tier >= TIERS || ready <= 0 || lane === null || scheduler.isBackingOff(topic)) return null;
+    if (commits.isLate || scheduler.waiters.hasWoken || this.retryTimer.size > 0) return null;
+    const isSearched = [...this.#searches].some(({ feed }) => topic.startsWith(feed.prefix));
+    for (const waiter of scheduler.waiters.of(topic)) {
+      const { tiers, names } = waiter.request;
+      if ((tiers?.has(lane) ?? true) && (!isSearched || names?.includes(topic))) return waiter;
+    }
+    return null;
   }
 
   /**
@@ -325,11 +345,14 @@ export class Feeder {
       if (found !== undefined) scheduler.waiters.wakeFor(found, (request) => isServedBy(request, feed));
       else if (!feed.isComplete && isWanted && !scheduler.waiters.isStopped) void this.#step(feed, topics);
     };
-    feed.stepping.then(goOn, (error: unknown) => {
+    const retryLater = (error: unknown): void => {
       if (scheduler.waiters.isStopped) return;
       this.#onFailure(error);
       this.retryTimer.set('all', env.monotonic() + RETRY_MS);
-    });
+    };
+    const search = { feed };
+    this.#searches.add(search);
+    void feed.stepping.then(goOn, retryLater).finally(() => this.#searches.delete(search));
     return feed.stepping;
   }
 

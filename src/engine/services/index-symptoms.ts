@@ -148,12 +148,12 @@ function mayBeMissedByFeeder(engine: Engine, stored: StoredLog): boolean {
   return isMissedByFeeder(engine, isLoadedSoon || settings.paused ? stored : { ...stored, settings: DEFAULT_SETTINGS });
 }
 
-/** Whether the feeder has missed an evicted log's ready tasks, and no setting of its topic explains that. */
+/** Whether the feeder or a waiting call has missed an evicted log's ready tasks, and no setting explains that. */
 function isMissedByFeeder({ feeder, store, env }: Engine, stored: StoredLog): boolean {
   const { log, settings } = stored;
-  if (settings.paused || waitsFor(stored) !== null) return false;
+  if (settings.paused || waitsFor(stored) !== null || mayAwaitTimer(stored, env.now())) return false;
   const shard = shardOfRow('checkpoint', log, store.shards);
-  return !mayAwaitTimer(stored, env.now()) && feeder.hasPassedOver(log.topic, log, shard);
+  return feeder.hasPassedOver(log.topic, log, shard) || feeder.strandedWaiter(log.topic, log) !== null;
 }
 
 /**

@@ -208,12 +208,8 @@ export class Rescuer {
       ? feeder.hasPassedOver(topic.name, log, topic.shard)
       : !scheduler.readyTopics.has(topic);
     if (isMissed) return [symptom(null)];
-    for (const waiter of scheduler.waiters.of(topic.name)) {
-      const { tiers, names } = waiter.request;
-      // Ignores calls for a prefix if the topic is parked. They rightly wait until the feeder's round reaches it.
-      if (topic.isParked && !names?.includes(topic.name)) continue;
-      if (topic.hasReady(tiers)) return [symptom(waiter)];
-    }
+    const waiters = topic.isParked ? [feeder.strandedWaiter(topic.name, log)] : scheduler.waiters.of(topic.name);
+    for (const waiter of waiters) if (waiter !== null && topic.hasReady(waiter.request.tiers)) return [symptom(waiter)];
     return [];
   }
 
