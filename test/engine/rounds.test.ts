@@ -189,3 +189,18 @@ test('the search of a waiting call goes on after a call of another feed has leas
   expect(queue.status().leased).toBe(2);
   expect(await Promise.all(calls)).toMatchObject([[{ topic: 'p/b' }], [{ topic: 'p/d' }]]);
 });
+
+test("a peer's wait continues the search if the topics in the line have run empty", async () => {
+  const server = await started();
+  await fill(server.queue, [...namesOf('p/a/', 400), 'p/z']);
+  const queue = await server.restart({ topicBytes: 600_000 });
+  const request = { topics: ['p/*'], max: 1_000, waitMs: MINUTE };
+  await queue.ready(request);
+  await server.pass(100);
+  await work(queue, 10, { topics: ['p/a/*'], max: 100 });
+  const onReady = vi.fn();
+  void queue.ready(request).then(onReady);
+  for (let turn = 0; turn < 20; turn++) await server.pass(10);
+  expect(queue.status().ready).toBe(1);
+  expect(onReady).toHaveBeenCalledWith(expect.arrayContaining([1]));
+});

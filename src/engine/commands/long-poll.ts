@@ -302,7 +302,6 @@ function mayFindHigherTier({ feeder }: Engine, request: CheckedLease, counts: re
 /** Counts the ready tasks of a request by tier. An empty list: there are none. @throws CacheMiss */
 function readyByTier(engine: Engine, request: CheckedLease): readonly number[] {
   const { state, scheduler, feeder } = engine;
-  state.undo.afterDecision(() => void feeder.fill(request));
   const counts = new Array<number>(TIERS).fill(0);
   const isByTier = request.order === 'priority';
   const parked = isByTier ? [] : [...feeder.parked(request, KNOBS.reportedTopics)];
@@ -336,5 +335,7 @@ function readyByTier(engine: Engine, request: CheckedLease): readonly number[] {
     left = Math.max(0, left - ready);
   }
   if (!isByTier && left === request.max) feeder.noteShortage(request);
+  // Refills the lines last, after `feeder.parked` has dropped their empty topics. A full line would start no search.
+  state.undo.afterDecision(() => void feeder.fill(request));
   return left < request.max ? counts : [];
 }
