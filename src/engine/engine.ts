@@ -40,6 +40,7 @@ import { LeaseIndex } from './scheduling/lease-index.ts';
 import { Retention } from './scheduling/retention.ts';
 import { RunningPurges } from './scheduling/running-purges.ts';
 import { type Listeners, Scheduler } from './scheduling/scheduler.ts';
+import { SleepingServices } from './scheduling/sleeping-services.ts';
 import { StepScheduler } from './scheduling/step-scheduler.ts';
 import { type SystemTimer, TimerQueue } from './scheduling/timer-queue.ts';
 import { type Pacer, WriteWindow } from './scheduling/write-window.ts';
@@ -131,6 +132,7 @@ export class Engine {
   readonly commits: GroupCommit;
   readonly leaseGrace: LeaseGrace;
   readonly steps: StepScheduler;
+  readonly sleepers: SleepingServices;
   readonly topicScan: TopicScan;
   readonly queryCache: QueryCache;
   readonly writeAhead: ContentWriteAhead;
@@ -174,6 +176,7 @@ export class Engine {
     this.store = timed;
     this.env = env;
     this.steps = new StepScheduler(env, store.shards > 1);
+    this.sleepers = new SleepingServices(env);
     this.walkPrefixes = on.walksDue;
     this.logFailedRead = on.readFailed;
     this.backOff = (error) => {
@@ -441,13 +444,14 @@ export class Engine {
     evictSome(true);
   }
 
-  /** The system timer of each timer queue, by the queue's name. */
+  /** The system timers of the timer queues and the sleeping services, by name. */
   get systemTimers(): Readonly<Record<string, SystemTimer>> {
-    const { scheduler, schedules, emptyPrefixes, timerReader, feeder } = this;
+    const { scheduler, schedules, emptyPrefixes, timerReader, feeder, sleepers } = this;
     return {
       ...scheduler.systemTimers,
       schedules,
       emptyPrefixes,
+      sleepers,
       timerReader: timerReader.systemTimer,
       feeder: feeder.retryTimer,
     };

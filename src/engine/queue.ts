@@ -50,7 +50,6 @@ import { placeIdOf } from './state/task-id.ts';
 import type { Topic } from './state/topic.ts';
 import { reasonOf, toQueueError } from './store-errors.ts';
 import { copyAnswer } from './util/copy-answer.ts';
-import { deferred } from './util/deferred.ts';
 
 const READ_ATTEMPTS = 3;
 
@@ -63,8 +62,6 @@ export class EngineQueue extends QueueBase implements Queue {
   readonly #operations: Implementations<QueueOperation>;
   readonly #startedAt: number;
   readonly #services: Services;
-  /** The wake-up functions of sleeping services. `stop` calls them all. */
-  readonly #sleepers = new Set<() => void>();
   #running = 0;
   #idle = (): void => {};
   #stopped: Promise<void> | null = null;
@@ -315,7 +312,7 @@ export class EngineQueue extends QueueBase implements Queue {
     await Promise.resolve();
     this.#events.stop();
     for (const service of this.#services.all) service.stop();
-    for (const wake of this.#sleepers) wake();
+    this.#engine.sleepers.wakeAll();
     this.#engine.stop();
     if (this.#running > 0) await new Promise<void>((resolve) => (this.#idle = resolve));
     await this.#engine.store.close();
@@ -383,14 +380,7 @@ export class EngineQueue extends QueueBase implements Queue {
   }
 
   async #sleep(ms: number): Promise<void> {
-    if (this.#stopped === null) {
-      const { promise, resolve: wake } = deferred<void>();
-      const cancel = this.#engine.env.timer(ms, wake);
-      this.#sleepers.add(wake);
-      await promise;
-      this.#sleepers.delete(wake);
-      cancel();
-    }
+    if (this.#stopped === null) await this.#engine.sleepers.sleep(ms);
     if (this.#stopped !== null) throw new QueueError('shutting-down');
   }
 }

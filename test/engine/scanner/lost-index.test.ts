@@ -2,12 +2,14 @@
 import { describe, expect, test, vi } from 'vitest';
 import type { LeaseRequest } from '../../../src/api/queue.ts';
 import { IndexEntries } from '../../../src/engine/parking/index-entries.ts';
+import { TimerReader } from '../../../src/engine/parking/timer-reader.ts';
 import { TimerQueue } from '../../../src/engine/scheduling/timer-queue.ts';
 import { TYPICAL_TOPIC_BYTES } from '../../../src/engine/state/topic.ts';
 import { IndexTables } from '../../../src/storage/cassandra/index-tables.ts';
 import { PartitionUnavailableError } from '../../../src/storage/store.ts';
 import { inCluster } from '../../simulation/story.ts';
-import { NO_ROOM } from '../support/parking.ts';
+import { setKnobs } from '../../simulation/world/knobs.ts';
+import { fill, NO_ROOM, namesOf } from '../support/parking.ts';
 import { started } from '../support/server.ts';
 
 const FAR = 2 ** 45;
@@ -118,4 +120,15 @@ test.each([false, true])('the timer reader returns to a skipped topic; its retry
   await queue.enqueue('later', { payload: 2, delayMs: 3_600_000 });
   await server.pass(60_000);
   expect(queue.status()).toMatchObject({ ready: 1, repairs: Number(isLost) });
+});
+
+test('the scanner ends a pause of the timer reader whose system timer was lost', async () => {
+  setKnobs({ serviceBacklog: 1 });
+  const server = await started();
+  await fill(server.queue, namesOf('t/', 900), 1, { delayMs: 1_000 });
+  const timer = vi.fn(server.clock.environment.timer);
+  vi.spyOn(TimerReader.prototype, 'notePause').mockImplementationOnce(() => timer.mockReturnValueOnce(() => {}));
+  const queue = await server.restart({ ...NO_ROOM, scanner: {}, soon: setImmediate, timer }, 2_000);
+  for (let turn = 0; turn < 300; turn++) await server.pass(100);
+  expect(queue.status()).toMatchObject({ ready: 900, repairs: 1 });
 });

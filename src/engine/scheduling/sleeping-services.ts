@@ -1,0 +1,49 @@
+/**
+ * A sleeping service waits for some time in the middle of a step. Each sleep has its own system timer, so that one lost
+ * timer cannot stop the completion scanner too.
+ */
+import type { Environment } from '../../api/environment.ts';
+import { isOverdue } from '../scanner-messages.ts';
+import { deferred } from '../util/deferred.ts';
+import type { SystemTimer } from './timer-queue.ts';
+
+interface Sleeper {
+  /** The end of the sleep, in monotonic time. */
+  readonly until: number;
+  wake(): void;
+}
+
+export class SleepingServices implements SystemTimer {
+  readonly #env: Pick<Environment, 'timer' | 'monotonic'>;
+  readonly #sleepers = new Set<Sleeper>();
+
+  constructor(env: Pick<Environment, 'timer' | 'monotonic'>) {
+    this.#env = env;
+  }
+
+  async sleep(ms: number): Promise<void> {
+    const { promise, resolve: wake } = deferred<void>();
+    const cancel = this.#env.timer(ms, wake);
+    const sleeper = { until: this.#env.monotonic() + ms, wake };
+    this.#sleepers.add(sleeper);
+    await promise;
+    this.#sleepers.delete(sleeper);
+    cancel();
+  }
+
+  get overdueSystemTimer(): object | null {
+    return this.#overdue[0] ?? null;
+  }
+
+  rearm(): void {
+    for (const { wake } of this.#overdue) wake();
+  }
+
+  wakeAll(): void {
+    for (const { wake } of this.#sleepers) wake();
+  }
+
+  get #overdue(): readonly Sleeper[] {
+    return [...this.#sleepers].filter(({ until }) => isOverdue(until, this.#env.monotonic()));
+  }
+}
