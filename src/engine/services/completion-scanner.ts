@@ -100,7 +100,8 @@ export class CompletionScanner implements Service {
     const after = progress.afterTopic === '' ? null : progress.afterTopic;
     const startedAt = after === null ? env.now() : progress.startedAt;
     const { rows, next } = await store.checkpoints.page(progress.shard, after, KNOBS.scannerPageRows);
-    await this.#spend(rows.length);
+    // Charges a full page by its limit, because `rows` omits some rows that the store has read, such as settings.
+    await this.#spend(next === null ? rows.length : KNOBS.scannerPageRows);
     const suspects = await this.#suspectsAmong(rows.filter(isActive));
     if (suspects.length > 0) await this.#rescuers.rescue(suspects);
     // Checks this server's timers after each pass. `rescue` checks them too, but never runs on a server without active

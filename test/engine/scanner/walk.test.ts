@@ -8,8 +8,9 @@ import { OpenTasks } from '../../../src/engine/state/open-tasks.ts';
 import { Residents } from '../../../src/engine/state/residents.ts';
 import { PartitionUnavailableError, StoreDamagedError, StoreUnavailableError } from '../../../src/storage/store.ts';
 import { DELAYED_TIER } from '../../../src/storage/tables.ts';
+import { inCluster, ROOMY } from '../../simulation/story.ts';
 import { ackAll } from '../../support/queue.ts';
-import { NO_ROOM } from '../support/parking.ts';
+import { NO_ROOM, namesOf } from '../support/parking.ts';
 import { FaultyStore, Server, started } from '../support/server.ts';
 
 const SCANNER = { rowsPerSecond: 100, intervalMs: 60_000 };
@@ -36,11 +37,22 @@ test('a pass stays within its budget of rows, and the next pass waits for the in
   await server.pass(80_000);
   const { lastPass, repairs } = (await queue.cursors('t/0')).scanner;
   // The scanner reads three rows for each active log: its checkpoint, its index entry, and the owner's checkpoint.
-  expect(queue.status().scannedRows).toBe(3_000);
-  expect(lastPass!.finishedAt - lastPass!.startedAt).toBe(30_000);
+  // Each of the five full pages also reads the first row of the next page.
+  expect(queue.status().scannedRows).toBe(3_005);
+  expect(lastPass!.finishedAt - lastPass!.startedAt).toBe(30_050);
   expect(repairs).toEqual(NO_REPAIRS);
   await server.pass(60_000);
   expect((await queue.cursors('t/0')).scanner.lastPass!.startedAt).toBe(lastPass!.finishedAt + SCANNER.intervalMs);
+});
+
+test('on Cassandra, the budget also covers topics that have only settings', () => {
+  const budgets = { ...ROOMY.budgets, recordsHistory: false, scanner: SCANNER };
+  return inCluster({ ...ROOMY, shards: 2, servers: 1, budgets }, async ({ queue, loop }) => {
+    await Promise.all(namesOf('t/', 600).map((topic) => queue.pause(topic)));
+    await loop.sleep(25_000);
+    const { lastPass } = (await queue.cursors('t/0000')).scanner;
+    expect(lastPass!.finishedAt - lastPass!.startedAt).toBeGreaterThanOrEqual(4_000);
+  });
 });
 
 test('a pass goes on after a restart where it was', async () => {
@@ -48,7 +60,7 @@ test('a pass goes on after a restart where it was', async () => {
   await server.pass(25_000);
   const queue = await server.restart({ scanner: SCANNER });
   await server.pass(60_000);
-  expect(queue.status().scannedRows).toBe(3 * (1_000 - 2 * 199));
+  expect(queue.status().scannedRows).toBe(3 * (1_000 - 2 * 199) + 3);
   expect((await queue.cursors('t/0')).scanner.lastPass).not.toBeNull();
 });
 
