@@ -53,10 +53,12 @@ export async function purgeTopics(
   if (!isPrefix(checkTopics(name))) return purgeTopic(name, forget);
   let hasBegun = false;
   const selectActive = async (names: readonly string[]): Promise<readonly string[]> => {
-    const topics = await withTopics(engine, names, (topics) => topics.filter(({ isIdle }) => !isIdle));
+    // Keeps the topics that are too damaged to load, so that their purge reports the damage.
+    const mayHaveTasks = (topic: string) => engine.owns('topic', { topic }) && !engine.state.topics.get(topic)?.isIdle;
+    const topics = await withTopics(engine, names, () => names.filter(mayHaveTasks));
     stopIfAborted(signal);
     hasBegun ||= topics.length > 0;
-    return topics.map((topic) => topic.name);
+    return topics;
   };
   const purgeInTurn = async (topic: string): Promise<void> => {
     if (engine.env.isTenantActive?.()) await engine.steps.turn(topic);

@@ -35,7 +35,6 @@ export async function withTopics<A>(
     if (!(error instanceof StoreDamagedError)) throw error;
     const readable: string[] = [];
     for (const name of names) await run([name], () => readable.push(name)).catch(ignoreDamage);
-    if (readable.length === 0 && names.length > 1) throw error;
     return run(readable, decide);
   }
 }

@@ -100,7 +100,7 @@ export class Rescuer {
     const suspicious = owned.filter(({ isCursorStuck, stalledIds }) => isCursorStuck || stalledIds.length > 0);
     const toLoad = new Set(suspicious.map(({ topic }) => topic));
     for (const { topic } of symptoms) toLoad.delete(topic);
-    await withTopics(engine, [...toLoad], () => {}).catch(ignoreDamage);
+    await withTopics(engine, [...toLoad], () => {});
     for (const suspect of owned) {
       // Skips the checks while services are expected to lag: the store is down, or a prefix's settings are changing.
       if (engine.commits.isLate || engine.topicScan.isRescheduling(suspect.topic)) continue;
