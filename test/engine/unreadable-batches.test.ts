@@ -1,4 +1,4 @@
-/** Services load topics in batches. A batch in which every topic is unreadable must not stop its service. */
+/** An evicted topic whose open tasks are unreadable cannot be loaded. It must not hold up services or other topics. */
 import { expect, test } from 'vitest';
 import { KNOBS } from '../../src/core/knobs.ts';
 import { StoreDamagedError } from '../../src/storage/store.ts';
@@ -44,4 +44,27 @@ test('a purge of a prefix purges the readable topics, and then reports an unread
   await makeUnreadable(server, ['damaged']);
   await expect(queue.purge('*')).rejects.toMatchObject({ code: 'topic-damaged' });
   expect((await queue.topic('healthy')).counts.ready).toBe(0);
+});
+
+test('a lease call that names an unreadable topic gets the tasks of its other topics', async () => {
+  const { server, queue } = await started(NO_ROOM);
+  await queue.enqueue('healthy', { payload: 1 });
+  await makeUnreadable(server, ['damaged']);
+  await expect(queue.lease({ topics: ['damaged'] })).rejects.toThrow('the first write of a task is missing');
+  const topics = ['damaged', 'healthy'];
+  expect(await queue.ready({ topics, waitMs: 1_000 })).toContain(1);
+  await server.pass(MINUTE);
+  expect(await queue.lease({ topics })).toMatchObject([{ topic: 'healthy' }]);
+});
+
+test('a topic that becomes unreadable in the line of a feed holds up no other topic', async () => {
+  const { server, queue, store } = await started(NO_ROOM);
+  await fill(queue, ['a', 'b', 'c']);
+  const [task] = await queue.lease({ topics: ['b'] });
+  await queue.settle({ release: [{ leaseId: task!.leaseId }] });
+  await server.pass(10_000);
+  expect(await queue.lease()).toMatchObject([{ topic: 'a' }]);
+  await server.pass(10_000);
+  store.failTasksOf('b', new StoreDamagedError('the first write of a task is missing'));
+  expect(await queue.lease().catch(() => queue.lease())).toMatchObject([{ topic: 'c' }]);
 });

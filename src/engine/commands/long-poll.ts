@@ -7,7 +7,7 @@ import { ALL_TIERS, TIERS } from '../../core/bounds.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { PartitionUnavailableError } from '../../storage/store.ts';
 import { decisionBytes, roughDecisionBytes } from '../commit-size.ts';
-import { quarantineDamaged } from '../damaged-topics.ts';
+import { faultsOf, quarantineDamaged } from '../damaged-topics.ts';
 import type { Engine } from '../engine.ts';
 import type { Waiter } from '../scheduling/lease-waiters.ts';
 import { CacheMiss } from '../state/cache-miss.ts';
@@ -125,7 +125,7 @@ class LongPoll {
       await this.#engine.execute(this.#decide, () => false);
     } catch (error) {
       quarantineDamaged(this.#engine.state, error);
-      return this.#avoidUnavailable(error);
+      return this.#avoidUnavailable(asUnavailable(this.#engine, this.#request, error));
     }
     // Throws the error of `feeder.fill`, if any, when the call has found no task and is about to search again.
     if (this.#state.name === 'leasing') await filling;
@@ -137,13 +137,11 @@ class LongPoll {
    */
   #avoidUnavailable(error: unknown): void {
     if (!(error instanceof PartitionUnavailableError)) throw error;
-    const { names, prefixes } = this.#request;
     if (error instanceof TopicsUnavailableError) this.#engine.backOff(error);
     else this.#engine.feeder.resume(this.#request);
-    const hasOtherTopics = prefixes.length > 0 || names?.length !== 1;
     // Always allows a second attempt, because a single read that times out can use up all of `CLEANUP_MS`.
     const hasTime = ++this.#failedReads === 1 || this.#timeLeft(this.#activeSince - this.#startedAt + CLEANUP_MS) > 0;
-    if (!hasOtherTopics || !hasTime) throw error;
+    if (!hasSeveralTopics(this.#request) || !hasTime) throw error;
   }
 
   /**
@@ -205,6 +203,17 @@ class LongPoll {
     if (this.#signal?.aborted || scheduler.waiters.isStopped) return 0;
     return Math.ceil(limitMs - (env.monotonic() - this.#startedAt));
   }
+}
+
+const hasSeveralTopics = ({ names, prefixes }: CheckedLease): boolean => prefixes.length > 0 || names?.length !== 1;
+
+/**
+ * Reports topics that are too damaged to load as unavailable, so that a call goes on with its other topics. Only a
+ * resident topic can be quarantined. Returns any other error unchanged.
+ */
+function asUnavailable({ state }: Engine, request: CheckedLease, error: unknown): unknown {
+  const topics = [...faultsOf(error).keys()].filter((name) => !state.topics.has(name));
+  return topics.length > 0 && hasSeveralTopics(request) ? new TopicsUnavailableError(topics, error as Error) : error;
 }
 
 /** The handle of a call that is registered as a waiter. */
@@ -277,7 +286,8 @@ export async function untilReady(
       await wait?.ended.finally(wait.close);
       if (wait === undefined && status === 'fulfilled' && env.monotonic() < startedAt + CLEANUP_MS)
         lacksTopics = mayFindHigherTier(engine, request, counts);
-    } catch (error) {
+    } catch (cause) {
+      const error = asUnavailable(engine, request, cause);
       if (!(error instanceof TopicsUnavailableError)) throw error;
       engine.backOff(error);
       lacksTopics = env.monotonic() < deadline;
