@@ -139,6 +139,8 @@ export class Engine {
   readonly memory: MemoryBudget;
   readonly purges = new RunningPurges();
   readonly leases = new LeaseIndex();
+  /** The number of lease calls that wait for rows of each topic (`lease-read-ahead.ts`). */
+  readonly leaseMisses = new Map<string, { count: number }>();
   readonly pendingReports = new PendingReports((leaseId) => this.env.isExtensionLate?.(leaseId) ?? false);
   readonly shards: Shards = new Shards(this);
   readonly indexEntries: IndexEntries = new IndexEntries(this);

@@ -17,7 +17,7 @@ import { aheadWithin, roomInShare } from '../../core/quota.ts';
 import type { TaskRow } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
 import { allowsPrefetch } from '../scheduling/ready-topics.ts';
-import { CacheMiss, forAll, type LoadRequest } from '../state/cache-miss.ts';
+import { CacheMiss, forAll, type KeysRequest, type LoadRequest } from '../state/cache-miss.ts';
 import { invariant } from '../state/invariants.ts';
 import { byOrder } from '../state/ordered-topics.ts';
 import { damageError, type State } from '../state/state.ts';
@@ -326,11 +326,7 @@ function endStale({ state }: Engine, call: Call, log: Log, from: number): void {
 function nextTask(engine: Engine, call: Call, log: Log, wanted: number): TaskRow | null | undefined {
   const { state, derived } = engine;
   const retry = nextRetry(state, log);
-  if (retry === undefined) {
-    const count = Math.min(wanted + call.ended.length, rowsWithinBytes(log, log.completionCursor));
-    const ids = (log.open?.nextRetries(count) ?? []).filter((id) => taskIn(log, id) === undefined);
-    call.misses.push({ table: 'task', keys: ids.map((id) => ({ topic: log.topic.name, tier: log.tier, id })) });
-  }
+  if (retry === undefined) call.misses.push(uncachedRetries(log, wanted + call.ended.length));
   const skipped = derived.skipSettled(log);
   const row = log.scanCursor < log.nextId ? taskIn(log, log.scanCursor) : null;
   if (row === undefined) {
@@ -347,6 +343,13 @@ function nextTask(engine: Engine, call: Call, log: Log, wanted: number): TaskRow
   if (retry === null && row === null) skipUnleasableLog(engine, call, log);
   if (retry === null || row === null) return retry ?? row;
   return log.topic.settings.ordered || retry.changedAt < row.changedAt ? retry : row;
+}
+
+/** Requests the uncached rows among a log's next `count` retries. It requests fewer if their rows are large. */
+export function uncachedRetries(log: Log, count: number): KeysRequest {
+  const next = log.open?.nextRetries(Math.min(count, rowsWithinBytes(log, log.completionCursor))) ?? [];
+  const ids = next.filter((id) => taskIn(log, id) === undefined);
+  return { table: 'task', keys: ids.map((id) => ({ topic: log.topic.name, tier: log.tier, id })) };
 }
 
 /**
@@ -412,7 +415,7 @@ function leaseTask({ state }: Engine, call: Call, log: Log, row: TaskRow): void 
  * Sorts a topic's logs for one call, the highest tier first. With `buckets`, the first tier rotates. With `tierShare`,
  * that percentage of the calls starts with the least recently served tier.
  */
-function logsInOrder(topic: Topic, tiers: ReadonlySet<number> | null): readonly Log[] {
+export function logsInOrder(topic: Topic, tiers: ReadonlySet<number> | null): readonly Log[] {
   if (topic.settings.ordered) return topic.logs.filter(({ tier }) => tier < TIERS).sort(byOrder);
   const logs = topic.logs.filter(({ tier }) => tier < TIERS && (tiers === null || tiers.has(tier))).reverse();
   const { buckets, tierShare } = topic.settings;

@@ -17,6 +17,7 @@ import { assertRoom, TopicsUnavailableError } from '../unavailable-topics.ts';
 import { deferred } from '../util/deferred.ts';
 import { releaseGrants } from './grants.ts';
 import { allowedIn, lease } from './lease.ts';
+import { executeLease } from './lease-read-ahead.ts';
 
 /**
  * How long a call may go on ending purged and expired tasks, skipping unavailable topics, or waiting for the feeder.
@@ -122,7 +123,7 @@ class LongPoll {
     const filling = this.#engine.feeder.fill(this.#request);
     if (filling !== null) await filling.catch(() => {});
     try {
-      await this.#engine.execute(this.#decide, () => false);
+      await executeLease(this.#engine, this.#request, this.#decide);
     } catch (error) {
       quarantineDamaged(this.#engine.state, error);
       return this.#avoidUnavailable(asUnavailable(this.#engine, this.#request, error));

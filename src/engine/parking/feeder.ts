@@ -137,6 +137,27 @@ export class Feeder {
     return interleave(call % 2 === 0 ? [parked, ready] : [ready, parked], count);
   }
 
+  /** Predicts the next `count` topics of a request. Unlike `first`, it loads no topic and counts no turn. */
+  upcoming(request: Request, count: number): readonly string[] {
+    if (request.order !== 'priority') return this.#upcomingIn(request, count);
+    const names: string[] = [];
+    for (const tier of [...(request.tiers ?? ALL_TIERS)].sort((a, b) => b - a)) {
+      if (names.length < count)
+        names.push(...this.#upcomingIn({ ...request, tiers: new Set([tier]) }, count - names.length));
+    }
+    return [...new Set(names)];
+  }
+
+  #upcomingIn(selection: Selection, count: number): readonly string[] {
+    const { state, scheduler, shards } = this.#engine;
+    const named = (selection.names ?? []).flatMap((name) => state.topics.get(name) ?? []);
+    const parked = named.filter((topic) => topic.isParked && scheduler.isLeasable(topic, selection.tiers));
+    const resident = [scheduler.readyTopics.first(selection, count), parked.sort(byLastLease)];
+    const lines = shards.areAllLoaded ? [] : this.#feedsOfTiers(selection).map(({ line }) => [...line.keys()]);
+    const names = interleave([...resident.map((topics) => topics.map(({ name }) => name)), ...lines], count);
+    return names.filter((name) => !scheduler.isBackingOff(name));
+  }
+
   /**
    * Notes that a lease call has found too few ready topics. Each of its feeds may then unpark `KNOBS.admittedTopics`
    * topics early (see `admits`). Call it inside the decision.
@@ -393,8 +414,8 @@ function isServedBy(request: Request, feed: Feed): boolean {
 }
 
 /** Interleaves several lists, and returns the first `count` distinct topics. */
-function interleave(lists: readonly (readonly Topic[])[], count: number): readonly Topic[] {
-  const topics = new Set<Topic>();
+function interleave<T extends Topic | string>(lists: readonly (readonly T[])[], count: number): readonly T[] {
+  const topics = new Set<T>();
   for (let index = 0; lists.some(({ length }) => index < length); index++) {
     for (const list of lists) if (index < list.length && topics.size < count) topics.add(list[index]!);
   }
