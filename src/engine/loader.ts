@@ -19,7 +19,7 @@ import {
   type TaskRow,
   type TopicRow,
 } from '../storage/tables.ts';
-import { locateDamage } from './damaged-topics.ts';
+import { faultsOf, locateDamage } from './damaged-topics.ts';
 import type { StepScheduler } from './scheduling/step-scheduler.ts';
 import { type SlowLoadContext, SlowLoads } from './slow-loads.ts';
 import { type CachedTable, ROW_BYTES } from './state/cache-entry.ts';
@@ -223,7 +223,8 @@ export class Loader {
    */
   #shareTopics(names: readonly string[]): Promise<unknown> {
     const ignoreOtherTopics = (error: unknown): void => {
-      if (!(error instanceof TopicsUnavailableError) || names.some((name) => error.topics.has(name))) throw error;
+      const failed = error instanceof TopicsUnavailableError ? error.topics : faultsOf(error);
+      if (failed.size === 0 || names.some((name) => failed.has(name))) throw error;
     };
     const shared = new Set(names.flatMap((name) => this.#reads.get(name) ?? []));
     const inFlight = [...shared].map((read) => read.catch(ignoreOtherTopics));
@@ -462,7 +463,8 @@ export class Loader {
     const [{ topic, tier }, { store }] = [log, this.#context];
     const read = async ({ from, to }: { from: number; to: number }): Promise<readonly TaskRow[]> => {
       this.#checkOwner('topic', { topic });
-      return (await store.readTaskHeads!({ topic, tier, id: from }, to - from)).filter(({ id }) => id < to);
+      const heads = await locateDamage([log], () => store.readTaskHeads!({ topic, tier, id: from }, to - from));
+      return heads.filter(({ id }) => id < to);
     };
     const readOrRetry = (page: { from: number; to: number }, index: number) =>
       read(page).catch((error: unknown) => {

@@ -221,7 +221,7 @@ export class EngineQueue extends QueueBase implements Queue {
         }
         if (tasks.length === 0 && this.#stopped !== null && !signal?.aborted) throw new QueueError('shutting-down');
         return decodeGrants(this.#engine, tasks);
-      }),
+      }).catch(rethrowWithTopic),
     );
   }
 
@@ -233,7 +233,7 @@ export class EngineQueue extends QueueBase implements Queue {
       // would retry in a busy loop.
       if (tasks.length === 0 && this.#engine.scheduler.waiters.isStopped) throw new QueueError('shutting-down');
       return decodeGrants(this.#engine, tasks);
-    });
+    }).catch(rethrowWithTopic);
   }
 
   settle: Queue['settle'] = (request) =>
