@@ -68,3 +68,12 @@ test('a topic that becomes unreadable in the line of a feed holds up no other to
   store.failTasksOf('b', new StoreDamagedError('the first write of a task is missing'));
   expect(await queue.lease().catch(() => queue.lease())).toMatchObject([{ topic: 'c' }]);
 });
+
+test('a call that joins the load of a batch does not fail for an unreadable topic of that batch', async () => {
+  const { server, queue } = await started(NO_ROOM);
+  await queue.enqueue('healthy', { payload: 1 });
+  await makeUnreadable(server, ['damaged']);
+  const leasing = queue.lease({ topics: ['damaged', 'new'] });
+  await expect(queue.enqueue('new', { payload: 1 })).resolves.toMatchObject({ id: expect.any(String) });
+  await leasing;
+});

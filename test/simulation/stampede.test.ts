@@ -1,4 +1,4 @@
-/** Many lease calls arrive at once, and none of their tasks is cached. They must not get their tasks one read at a time. */
+/** Many lease calls compete for the same tasks. The work for one task must not grow with the number of calls. */
 import { expect, test, vi } from 'vitest';
 import type { LeaseRequest } from '../../src/api/queue.ts';
 import { State } from '../../src/engine/state/state.ts';
@@ -23,8 +23,8 @@ test.each<[string, Case]>([
   ['named topics', { topics: MANY, request: { topics: MANY } }],
   ['topics by priority', { topics: MANY, request: { order: 'priority' } }],
   ['one topic', { topics: ['t/one'] }],
-  ['the retries of one topic', { topics: ['t/one'], areRetries: true }],
-])('concurrent calls for %s need few decisions each', (_, { topics, memory, request, areRetries }) =>
+  ['a topic with retries', { topics: ['t/one'], areRetries: true }],
+])('concurrent calls for uncached tasks of %s need few decisions each', (_, { topics, memory, request, areRetries }) =>
   inCluster({ servers: 1, shards: 2, timeScale: 1_000, ...ROOMY, ...memory }, async ({ queue, servers, loop }) => {
     for (const topic of topics) await fill(queue, [topic], Math.ceil(CALLS / topics.length));
     if (areRetries) await releaseAll(queue, await queue.lease({ max: CALLS }));
@@ -40,4 +40,24 @@ test.each<[string, Case]>([
     await Promise.all(Array.from({ length: CALLS }, work));
     expect(decisions.mock.calls.length / CALLS).toBeLessThan(20);
   }),
+);
+
+test.each([{ maxInFlight: 1 }, { minIntervalMs: 100 }, { ordered: true }])(
+  'a backlog behind %o wakes only as many calls as can lease',
+  (settings) =>
+    inCluster({ servers: 2, shards: 1, timeScale: 1_000, ...ROOMY }, async ({ running, loop }) => {
+      const calls = 60;
+      await running[0]!.queue.configure('t', settings);
+      // One server owns the topic, and the other one forwards its calls.
+      for (const { queue } of running) {
+        const work = async (): Promise<void> => {
+          const [task] = await queue.lease({ topics: ['t'], waitMs: 20_000 });
+          await loop.sleep(10);
+          await queue.settle({ ack: [{ leaseId: task!.leaseId }] });
+        };
+        const decisions = vi.spyOn(State.prototype, 'attempt').mockClear();
+        await Promise.all([fill(queue, ['t'], calls), ...Array.from({ length: calls }, work)]);
+        expect(decisions.mock.calls.length / calls).toBeLessThan(15);
+      }
+    }),
 );

@@ -319,12 +319,12 @@ function readyByTier(engine: Engine, request: CheckedLease): readonly number[] {
   let left = request.max;
   const allowances = new Map<Topic, number>();
   /**
-   * Counts a topic's ready tasks in a tier. With `order: 'priority'`, counts only as many as the topic's limits allow.
-   * Otherwise 100 ready tasks with a limit of 1 could use up `request.max`, and no lower tier would be counted (Q7).
+   * Counts a topic's ready tasks in a tier. It counts only as many as the topic's limits allow. Otherwise 100 ready
+   * tasks with a limit of 1 would wake 100 calls at the peer. They could also fill `request.max` before a lower tier is
+   * counted (Q7).
    */
   const countIn = (topic: Topic, tier: number): number => {
     const ready = topic.settings.ordered ? topic.readyRows : topic.log(tier).ready;
-    if (!isByTier) return ready;
     // Counts one task even if the topic's limits allow none. The peer then sends a lease call, which removes the
     // blocked topic from `readyTopics`.
     const allowed = allowances.get(topic) ?? Math.max(1, allowedIn(engine, topic, request));

@@ -183,7 +183,9 @@ export class Scheduler {
     if (allowed >= 1 && !this.isBackingOff(topic.name)) {
       if (topic.isParked && this.#on.admits(topic)) this.#unpark(topic);
       if (!topic.isParked && this.readyTopics.add(topic)) this.#on.joined(topic);
-      if (this.waiters.size > 0) this.waiters.offer(topic, Math.min(allowed, topic.readyRows));
+      // An ordered topic wakes one call, because the first lease closes it for all others.
+      if (this.waiters.size > 0)
+        this.waiters.offer(topic, topic.settings.ordered ? 1 : Math.min(allowed, topic.readyRows));
       return;
     }
     this.readyTopics.suspend(topic);
