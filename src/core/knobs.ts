@@ -158,6 +158,8 @@ export const KNOBS = {
    * up the pass.
    */
   scannerReadsPerLog: 5,
+  /** The number of topics in which a redrive or a discard works at once. */
+  walkedTopics: 16,
   /** How long the prefix cleaner waits before it frees the row of a prefix that has no settings left. */
   emptyPrefixMs: 60_000,
 

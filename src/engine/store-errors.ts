@@ -47,6 +47,9 @@ export function failAfterChange(error: unknown): never {
   throw error instanceof QueueError && NOTHING_WRITTEN.has(error.code) ? partlyDone(error) : error;
 }
 
+export const isOutcomeUnknown = (error: unknown): boolean =>
+  error instanceof OutcomeUnknownError || (error instanceof QueueError && error.code === 'outcome-unknown');
+
 export const isNotOwner = (error: unknown): boolean =>
   error instanceof FencedError || (error instanceof QueueError && error.code === 'not-owner');
 

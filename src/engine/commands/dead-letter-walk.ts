@@ -1,19 +1,22 @@
 /** Walks over dead letters for a redrive or a discard. It works in steps, so that other calls run in between. */
+import { allFinished } from '../../core/all-finished.ts';
 import { DEAD_TIER } from '../../core/bounds.ts';
+import { FairSemaphore } from '../../core/fair-semaphore.ts';
+import { KNOBS } from '../../core/knobs.ts';
 import { failureKind } from '../../core/reason.ts';
 import type { KeyOf, TaskRow } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
 import { ROWS_SLICE_MS } from '../queries/topic-scan.ts';
 import { stepsOf } from '../state/steps.ts';
 import { isPastRetention, stateOf } from '../state/transitions.ts';
-import { stopIfAborted } from '../store-errors.ts';
+import { isOutcomeUnknown, stopIfAborted } from '../store-errors.ts';
 import { acrossTopics } from './across-topics.ts';
 
 interface WalkOptions {
   /** Selects the letters with this kind of failure. Default: all. */
   readonly reason?: string | undefined;
-  /** The walk ends when it has changed this many letters. */
-  readonly limit?: number;
+  /** The most letters to change. With a limit, the walk takes one topic at a time, so the first topics come first. */
+  readonly limit?: number | undefined;
   readonly signal?: AbortSignal | undefined;
 }
 
@@ -27,7 +30,7 @@ interface WalkOptions {
 export async function walkDeadLetters(
   engine: Engine,
   topics: Iterable<string> | AsyncIterable<string>,
-  { reason, limit = Number.POSITIVE_INFINITY, signal }: WalkOptions,
+  { reason, limit, signal }: WalkOptions,
   change: (letters: readonly TaskRow[]) => number,
 ): Promise<number> {
   const { state, env } = engine;
@@ -36,28 +39,53 @@ export async function walkDeadLetters(
   let changed = 0;
   /** The longest common prefix of the walked topics' names. It selects the cached queries to clear afterwards. */
   let begin: string | undefined;
+  // Lets small topics run in parallel, while the walk holds only about the rows of one step (Q10).
+  const rows = new FairSemaphore(KNOBS.stepRows);
+  const failures: unknown[] = [];
+  const isOver = (): boolean => failures.length > 0 || changed === limit;
+  const changePage = async (topic: string, page: readonly KeyOf<'task'>[]): Promise<void> => {
+    if (isOver()) return;
+    const places = reason === undefined ? page : await withReason(engine, page, reason);
+    stopIfAborted(signal);
+    const count = await engine.resumableStep(topic, () => change(state.all('task', places).filter(isLetter)));
+    changed += count;
+  };
   const walk = async (topic: string): Promise<void> => {
     begin ??= topic;
     while (!topic.startsWith(begin)) begin = begin.slice(0, -1);
     for (const page of stepsOf(await engine.execute(() => state.topic(topic).log(DEAD_TIER)), engine.steps)) {
-      const places = reason === undefined ? page : await withReason(engine, page, reason);
-      stopIfAborted(signal);
-      changed += await engine.resumableStep(topic, () => change(state.all('task', places).filter(isLetter)));
-      if (changed === limit) return;
+      await rows.reserve(topic, page.length);
+      await changePage(topic, page).finally(() => rows.release(page.length));
+      if (isOver()) return;
     }
   };
   const walkAll = async (deferDamage: (error: unknown) => void): Promise<void> => {
-    for await (const topic of topics) {
-      await walk(topic).catch(deferDamage);
-      if (changed === limit) break;
-    }
+    const shared = iterate(topics);
+    const walkSome = async (): Promise<void> => {
+      try {
+        for await (const topic of shared) {
+          await walk(topic).catch(deferDamage);
+          if (isOver()) break;
+        }
+      } catch (error) {
+        failures.push(error);
+        throw error;
+      }
+    };
+    await allFinished(Array.from({ length: limit === undefined ? KNOBS.walkedTopics : 1 }, walkSome));
   };
   try {
-    await acrossTopics(engine, walkAll, () => changed > 0);
+    // The call reports its first failure. That must not claim that nothing was written, if a parallel step is in doubt.
+    await acrossTopics(engine, walkAll, () => changed > 0 || failures.slice(1).some(isOutcomeUnknown));
   } finally {
     if (changed > 0) engine.queryCache.clearBelow(begin!);
   }
   return changed;
+}
+
+/** Returns an iterator that several loops can share. Each topic goes to one of them. */
+async function* iterate(topics: Iterable<string> | AsyncIterable<string>): AsyncGenerator<string> {
+  yield* topics;
 }
 
 /**
@@ -65,7 +93,7 @@ export async function walkDeadLetters(
  * classifying one long stack trace can take 2 ms (Q10). A letter's kind cannot change during a pause.
  */
 async function withReason(engine: Engine, page: readonly KeyOf<'task'>[], reason: string) {
-  const { state, env, topicScan } = engine;
+  const { state, env, steps } = engine;
   const matches: boolean[] = [];
   const examineSlice = (): readonly boolean[] => {
     const rest = page.slice(matches.length);
@@ -80,7 +108,7 @@ async function withReason(engine: Engine, page: readonly KeyOf<'task'>[], reason
     return slice;
   };
   while (matches.length < page.length) {
-    await topicScan.pause(page[0]!.topic);
+    await steps.turn(page[0]!.topic);
     matches.push(...(await engine.execute(examineSlice, () => false)));
   }
   return page.filter((_, index) => matches[index]);

@@ -37,7 +37,8 @@ export async function redrive(engine: Engine, name: string, request: FullArgs<'r
   if (ids !== undefined) return redriveIds(engine, name, ids, limit);
   const tally: Tally = { redriven: 0, refused: [] };
   const topics = isOfPrefix ? topicsWithDeadLetters(engine, name.slice(0, -1), null, shardsOf(request)) : [name];
-  await walkDeadLetters(engine, topics, { reason, limit, signal }, (some) => redriveSome(engine, tally, limit, some));
+  const options = { reason, limit: request.limit ?? undefined, signal };
+  await walkDeadLetters(engine, topics, options, (some) => redriveSome(engine, tally, limit, some));
   return tally;
 }
 

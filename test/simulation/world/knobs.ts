@@ -16,6 +16,7 @@ const SMALL: Readonly<Record<keyof Knobs, readonly number[]>> = {
   nameChunk: [2, 4],
   scannerPageRows: [14, 30],
   indexPageTopics: [1, 2, 4],
+  walkedTopics: [1, 2],
   admittedTopics: [0, 1],
   selections: [12, 30],
   exactCommits: [0, 1_000_000],
