@@ -2,6 +2,7 @@
 import { beforeEach, expect, test, vi } from 'vitest';
 import { KNOBS } from '../../src/core/knobs.ts';
 import { pause } from '../../src/core/runtime.ts';
+import { PartitionUnavailableError } from '../../src/storage/store.ts';
 import { setKnobs } from '../simulation/world/knobs.ts';
 import { auditStore } from './support/audit.ts';
 import { fill, MINUTE, NO_ROOM, namesOf, restart } from './support/parking.ts';
@@ -68,4 +69,18 @@ test('the timer reader pauses when due topics overfill the memory, however few t
   expect(server.queue.status().residentTopics).toBeLessThan(BACKLOG / 2);
   await server.pass(MINUTE);
   expect(server.queue.status()).toMatchObject({ delayed: 0, timerLagMs: 0 });
+});
+
+test('the look-ahead loads the topics that it has found, although a later read of the index is unavailable', async () => {
+  const server = await started();
+  await fill(server.queue, [...namesOf('evil/', BACKLOG), 'good/a'], 1, { delayMs: MINUTE });
+  await fill(server.queue, namesOf('later/', 100), 1, { delayMs: MINUTE });
+  await restartSlowly(server, 'evil/');
+  const readTimers = server.store.readTimers.bind(server.store);
+  vi.spyOn(server.store, 'readTimers').mockImplementation(async (shard, from, limit) => {
+    if (from.topic.startsWith('later/')) throw new PartitionUnavailableError('no quorum');
+    return readTimers(shard, from, limit);
+  });
+  await server.pass(MINUTE + 2_500);
+  expect((await server.queue.topic('good/*')).counts).toMatchObject({ ready: 1 });
 });

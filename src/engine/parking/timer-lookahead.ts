@@ -14,6 +14,7 @@ import { inFairOrder } from '../../core/fair-line.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { afterPrefix, commonPrefixOf } from '../../core/names.ts';
 import { compareTimers, type TimerEntry } from '../../storage/indexes.ts';
+import { PartitionUnavailableError } from '../../storage/store.ts';
 import type { StepScheduler } from '../scheduling/step-scheduler.ts';
 import type { ParkingContext } from './context.ts';
 import type { TimerReader } from './timer-reader.ts';
@@ -61,8 +62,14 @@ export class TimerLookahead {
 
   /** @returns whether more timers are due */
   async #readShard(shard: number): Promise<boolean> {
-    for (let page = 0; page < PAGES_PER_STEP; page++) if (!(await this.#readPage(shard))) return false;
-    return true;
+    try {
+      for (let page = 0; page < PAGES_PER_STEP; page++) if (!(await this.#readPage(shard))) return false;
+      return true;
+    } catch (error) {
+      // Goes on with the other shards. The timer reader needs the same partition, and logs its failure.
+      if (error instanceof PartitionUnavailableError) return false;
+      throw error;
+    }
   }
 
   /** Adds one page of due timers to the sample. @returns whether more timers are due */
