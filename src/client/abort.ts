@@ -3,6 +3,11 @@
  * garbage-collect a combined signal during a wait.
  */
 
+/** A wait gives the queue at least this long to answer, so that even `timeoutMs: 0` finds finished work. */
+export const ANSWER_MS = 1_000;
+/** The longest delay that `setTimeout` supports. With a longer delay, Node fires the timer at once. */
+export const LONGEST_TIMER_MS = 2 ** 31 - 1;
+
 /** Waits for a promise. @throws the signal's reason, if it is aborted first */
 export function untilAborted<T>(promise: Promise<T>, signal: AbortSignal): Promise<T> {
   return new Promise((resolve, reject) => {
@@ -43,4 +48,27 @@ export function abortedBy(...signals: readonly (AbortSignal | undefined)[]): {
       for (const unlink of links) unlink();
     },
   };
+}
+
+/**
+ * Runs a wait for a condition, and aborts it at its time-out, even if the server does not answer.
+ * @returns false if the time-out or the signal ends the wait
+ */
+export async function trueWithin(
+  timeoutMs: number,
+  signal: AbortSignal | undefined,
+  wait: (signal: AbortSignal) => Promise<boolean>,
+): Promise<boolean> {
+  const { controller, unlink } = abortedBy(signal);
+  const ms = Math.max(timeoutMs, ANSWER_MS);
+  const timer = ms > LONGEST_TIMER_MS ? undefined : setTimeout(() => controller.abort(), ms);
+  try {
+    return await wait(controller.signal);
+  } catch (error) {
+    if (controller.signal.aborted) return false;
+    throw error;
+  } finally {
+    clearTimeout(timer);
+    unlink();
+  }
 }

@@ -38,6 +38,7 @@ import { optionalInteger } from '../core/numbers.ts';
 import type { TlsSource } from '../core/tls.ts';
 import { fromWire, toWire } from '../core/wire.ts';
 import type { Status } from '../http/observability/status-page.ts';
+import { trueWithin } from './abort.ts';
 import { ConnectionError } from './errors.ts';
 import { type HttpAnswer, type HttpCall, HttpTransport, type PlainRoute } from './http-transport.ts';
 
@@ -172,20 +173,26 @@ export class HttpQueue extends classWith<Methods, Derived>(DERIVED) implements Q
 
   /** Waits until a topic or a prefix has no ready, delayed or leased tasks. @returns false if the wait ended first */
   async drained(topic: string, { timeoutMs, signal }: Args<'drained'>[1] = {}): Promise<boolean> {
-    const ms = optionalInteger(timeoutMs, '/timeoutMs', 0, Number.MAX_SAFE_INTEGER);
-    const deadline = performance.now() + (ms ?? Number.POSITIVE_INFINITY);
-    do {
-      const waitMs = Math.min(DRAINED_POLL_MS, Math.max(0, Math.ceil(deadline - performance.now())));
-      try {
-        const info = await this.#call('topic', [topic, { drainedWaitMs: waitMs }], { waitMs, signal });
-        if ('drained' in info && info.drained === true) return true;
-      } catch (error) {
-        if (signal?.aborted) return false;
-        if (error instanceof QueueError && error.code === 'topic-not-found') return true;
-        throw error;
-      }
-    } while (performance.now() < deadline);
-    return false;
+    const ms = optionalInteger(timeoutMs, '/timeoutMs', 0, Number.MAX_SAFE_INTEGER) ?? Number.POSITIVE_INFINITY;
+    const deadline = performance.now() + ms;
+    return trueWithin(ms, signal, async (ended) => {
+      do {
+        const waitMs = Math.min(DRAINED_POLL_MS, Math.max(0, Math.ceil(deadline - performance.now())));
+        if (await this.pollDrained(topic, waitMs, ended)) return true;
+      } while (performance.now() < deadline);
+      return false;
+    });
+  }
+
+  /** @internal Makes one long poll of `drained`. @throws the signal's reason */
+  async pollDrained(topic: string, waitMs: number, signal: AbortSignal): Promise<boolean> {
+    try {
+      const info = await this.#call('topic', [topic, { drainedWaitMs: waitMs }], { waitMs, signal });
+      return 'drained' in info && info.drained === true;
+    } catch (error) {
+      if (error instanceof QueueError && error.code === 'topic-not-found') return true;
+      throw error;
+    }
   }
 
   async backup(): Promise<Backup> {

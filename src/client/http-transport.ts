@@ -5,6 +5,7 @@ import { type ConnectionOptions, createSecureContext } from 'node:tls';
 import { context, propagation } from '@opentelemetry/api';
 import { invalid } from '../core/errors.ts';
 import { currentTls, type TlsCredentials, type TlsSource } from '../core/tls.ts';
+import { LONGEST_TIMER_MS } from './abort.ts';
 import { ConnectionError } from './errors.ts';
 import { isLoopback, proxyAuthorization, proxyFor, TunnelAgent } from './forward-proxy.ts';
 
@@ -49,8 +50,6 @@ const HALF_CLOSE_MS = 5_000;
  * socket, which can make the proxy drop an answer with leased tasks. The delay lets an immediate answer arrive first.
  */
 const PROXIED_POLL_MS = 1_000;
-/** The longest delay that `setTimeout` supports. With a longer delay, Node fires the timer at once. */
-const LONGEST_TIMER_MS = 2 ** 31 - 1;
 
 /**
  * The pool keeps few idle connections, because all clients share the server's connection limit. It closes idle ones

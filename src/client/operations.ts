@@ -13,11 +13,11 @@ import {
   OPERATIONS,
   type Output,
 } from '../api/operations/index.ts';
-import type { QueueMethods, TaskInfo } from '../api/queue.ts';
+import type { QueueMethods } from '../api/queue.ts';
 import { QueueError } from '../core/errors.ts';
 import { asLiteral } from '../core/fields.ts';
 import { Semaphore } from '../core/semaphore.ts';
-import { abortedBy } from './abort.ts';
+import { abortedBy, trueWithin } from './abort.ts';
 import { copyOptions } from './content.ts';
 import type { ClientContext } from './context.ts';
 import type { DrainPart } from './drain.ts';
@@ -143,27 +143,33 @@ export class Operations {
 
   /**
    * Runs a waiting `task` or `drained` call as a series of polls, so that many such calls can share a few connections.
-   * @returns null if the call does not wait
+   * @returns null if the call does not wait, or if its time is invalid, such as -1. The queue then validates it
    */
   #wait(name: ClientOperation, args: readonly unknown[]): Promise<unknown> | null {
-    if (name !== 'task' && name !== 'drained') return null;
-    const [index, waits] = name === 'task' ? ([2, 'waitMs'] as const) : ([1, 'timeoutMs'] as const);
-    const options = (args[index] ?? {}) as { [N in typeof waits]?: number } & { signal?: AbortSignal };
-    const forMs = options[waits] ?? (name === 'drained' ? Number.POSITIVE_INFINITY : 0);
-    // Skips polling if `forMs` is 0 or invalid, such as -1. `#call` then sends one request, which the queue validates.
-    if (!(forMs > 0)) return null;
-    const { controller, unlink } = abortedBy(this.#closing, options.signal);
+    const queue = this.#context.backend as HttpQueue;
+    if (name === 'task') {
+      const [topic, id, options] = args as Args<'task'>;
+      const forMs = options?.waitMs ?? 0;
+      const ask = (waitMs: number, signal: AbortSignal) => queue.task(topic, id, { ...options, waitMs, signal });
+      return forMs > 0 ? this.#poll(ask, ({ settledAt }) => settledAt !== null, forMs, options?.signal) : null;
+    }
+    if (name !== 'drained') return null;
+    const [topic, options] = args as Args<'drained'>;
+    const forMs = options?.timeoutMs ?? Number.POSITIVE_INFINITY;
+    const ask = (waitMs: number, signal: AbortSignal) => queue.pollDrained(topic, waitMs, signal);
+    return forMs >= 0 ? trueWithin(forMs, options?.signal, (ended) => this.#poll(ask, Boolean, forMs, ended)) : null;
+  }
+
+  /** Runs `pollUntil`, and aborts it when `ended` aborts or the client closes. */
+  #poll<T>(
+    ask: (waitMs: number, signal: AbortSignal) => Promise<T>,
+    isOver: (answer: T) => boolean,
+    forMs: number,
+    ended: AbortSignal | undefined,
+  ): Promise<T> {
+    const { controller, unlink } = abortedBy(this.#closing, ended);
     const { signal } = controller;
-    const ask = (ms: number) =>
-      invoke(this.#context.backend as never, name, [...args.slice(0, index), { ...options, [waits]: ms, signal }]);
-    const isOver = (answer: unknown) =>
-      name === 'drained' ? answer === true : (answer as TaskInfo).settledAt !== null;
-    return pollUntil(this.#context, { ask, isOver, forMs, signal })
-      .catch((error: unknown) => {
-        if (name === 'drained' && options.signal?.aborted) return false;
-        throw error;
-      })
-      .finally(unlink);
+    return pollUntil(this.#context, { ask: (ms) => ask(ms, signal), isOver, forMs, signal }).finally(unlink);
   }
 }
 

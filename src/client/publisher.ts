@@ -7,7 +7,7 @@ import { integer } from '../core/numbers.ts';
 import type { Duration } from '../core/units.ts';
 import { toWire } from '../core/wire.ts';
 import { awaiting, sending, tracer } from '../telemetry/spans.ts';
-import { abortedBy } from './abort.ts';
+import { ANSWER_MS, abortedBy } from './abort.ts';
 import type { ClientContext } from './context.ts';
 import { Drainable, type Parent } from './drainable.ts';
 import { ClientClosedError, handled, ResultTimeoutError, TaskFailedError } from './errors.ts';
@@ -62,8 +62,6 @@ export interface TaskHandle<R = ResultOf<AnyTopics, string>> {
 const RESULT_OPTIONS: ReadonlySet<string> = new Set<keyof ResultOptions>(['timeoutMs', 'signal']);
 const OPTIONS: ReadonlySet<string> = new Set([...TASK_FIELDS].filter((field) => field !== 'payload'));
 const LONGEST_TIMEOUT_MS = 2 ** 31 - 1;
-/** `result()` gives the queue at least this long to answer, so that even `timeoutMs: 0` finds a finished task. */
-const ANSWER_MS = 1_000;
 
 /** Adds tasks to topics, and waits for their results. */
 export class Publisher<T = AnyTopics> extends Drainable {

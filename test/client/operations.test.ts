@@ -1,7 +1,7 @@
 /** The client's methods that derive from the table of operations. */
 import { expect, onTestFinished, vi } from 'vitest';
 import { HTTP_OPERATIONS, OPERATIONS } from '../../src/api/operations/index.ts';
-import { Client, ClientClosedError } from '../../src/client/index.ts';
+import { Client, ClientClosedError, HttpQueue } from '../../src/client/index.ts';
 import { serverForTest } from '../http/support/server.ts';
 import { times } from '../support/times.ts';
 import { startProxy } from './support/proxy.ts';
@@ -93,6 +93,28 @@ it('a wait keeps its time-out, however many others go on', async () => {
   expect(await client.task('t', id, { waitMs: 50 })).toMatchObject({ state: 'ready' });
   await client.cancel('t', id);
   expect(await Promise.all(others)).toEqual(Array(40).fill(true));
+});
+
+it.for(['down', 'silent'])('drained keeps its time-out while the server is %s', async (state) => {
+  const proxy = await startProxy((await serverForTest()).url);
+  if (state === 'down') await proxy.close();
+  else proxy.hold();
+  const client = clientFor(proxy.url, { retryMs: '1h', onError: () => {} });
+  expect(await Promise.all([0, 50].map((timeoutMs) => client.drained('t', { timeoutMs })))).toEqual([false, false]);
+});
+
+it('drained of an HttpQueue keeps its time-out while the server is silent', async () => {
+  const proxy = await startProxy((await serverForTest()).url);
+  proxy.hold();
+  const queue = new HttpQueue(proxy.url);
+  onTestFinished(() => queue.close());
+  expect(await queue.drained('t', { timeoutMs: 50 })).toBe(false);
+});
+
+it('drained takes a time-out beyond the range of a timer', async () => {
+  const proxy = await startProxy((await serverForTest()).url);
+  proxy.delayMs = 20;
+  expect(await clientFor(proxy.url).drained('t', { timeoutMs: '30d' })).toBe(true);
 });
 
 it('calls that wait for a connection fail with the calls before them, and not one after the other', async () => {
