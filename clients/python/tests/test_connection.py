@@ -16,6 +16,7 @@ from support import REPOSITORY, Proxy, eventually, server_of_its_own
 
 from ebbmark import AsyncClient, Client, QueueError, ServerUnreachableError
 from ebbmark._address import parse_address
+from ebbmark._http import Http
 from ebbmark._http_parser import Answer, read_answer
 
 
@@ -197,3 +198,24 @@ def test_queued_waits_fail_with_the_first_ones(proxy: Proxy, topic: str, monkeyp
     monkeypatch.setattr("ebbmark._calls._LONG_POLLS", 1)
     monkeypatch.setattr("ebbmark._calls._TURN_SECONDS", 20)
     asyncio.run(main())
+
+
+@pytest.mark.parametrize("is_listening", [False, True])
+def test_a_call_can_be_cancelled_at_each_step_of_connecting(is_listening: bool) -> None:
+    """Time-outs of waits and `close` rely on it."""
+
+    async def cancel_after(turns: int, port: int) -> None:
+        http = Http(parse_address(f"http://127.0.0.1:{port}"), None, None, None, timeout=5)
+        call = asyncio.create_task(http.call("GET", "/"))
+        for _ in range(turns):
+            await asyncio.sleep(0)
+        if call.cancel():
+            await asyncio.wait({call})
+            assert call.cancelled()
+
+    with socket.socket() as peer:
+        peer.bind(("127.0.0.1", 0))
+        if is_listening:
+            peer.listen()
+        for turns in range(30):
+            asyncio.run(cancel_after(turns, peer.getsockname()[1]))

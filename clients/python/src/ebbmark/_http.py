@@ -11,6 +11,7 @@ import base64
 import os
 import ssl
 import time
+from collections.abc import Awaitable
 
 from ._address import Address, is_loopback
 from ._connection import Connection
@@ -34,6 +35,19 @@ Behind a proxy, a long poll is half-closed only at this age. On a busy queue it 
 
 def _basic(login: str) -> str:
     return f"Basic {base64.b64encode(login.encode()).decode()}"
+
+
+async def _run_within(work: Awaitable[None], seconds: float) -> None:
+    """Replaces `asyncio.wait_for`. Before Python 3.12, that ignores a cancellation that comes just as the work ends."""
+    running = asyncio.ensure_future(work)
+    try:
+        await asyncio.wait({running}, timeout=seconds)
+        if not running.done():
+            raise asyncio.TimeoutError
+        running.result()
+    finally:
+        if running.cancel():
+            await asyncio.wait({running})
 
 
 class Http:
@@ -185,7 +199,7 @@ class Http:
             await connection.ready
 
         try:
-            await asyncio.wait_for(connect(), self._timeout)
+            await _run_within(connect(), self._timeout)
             return connection
         except (OSError, ValueError, asyncio.TimeoutError, RuntimeError) as error:
             connection.close()
