@@ -81,6 +81,16 @@ describe('the rate of a key', () => {
     // Routes that need no key do not count.
     expect((await send('GET', '/healthz', key)).status).toBe(200);
   });
+
+  it('counts settlements separately, so that other calls cannot cost a worker its leases', async () => {
+    const { key } = await server.newKey({ rate: { perSecond: 1, burst: 1 } });
+    await server.queue.enqueue('rated', [{ payload: 1 }]);
+    const [{ leaseId }] = (await send('POST', '/v1/leases', key, { topics: ['rated'] })).json.tasks;
+    const extend = () => send('POST', '/v1/leases/settle', key, { extend: [{ leaseId, leaseMs: 30_000 }] });
+    await eventually(async () => (await send('GET', '/v1/topics', key)).status === 429);
+    expect((await extend()).json).toMatchObject({ extend: [{ ok: true }] });
+    await eventually(async () => (await extend()).status === 429);
+  });
 });
 
 describe('a key that is revoked while its call waits', () => {
