@@ -23,7 +23,7 @@ export interface TwoPhase {
    *
    * @throws DrainTimeoutError if the queue has not confirmed all publishes and settlements three seconds after
    *   `timeoutMs`
-   * @throws ConnectionError if a settlement could not reach the queue for `leaseMs` and `retryMs`
+   * @throws ConnectionError if a settlement could not reach the queue for an hour
    * @throws ClientClosedError if `close()` is called first
    */
   drain(options?: DrainOptions): Promise<void>;

@@ -5,7 +5,7 @@ import type { Backend } from './backend.ts';
 import type { Connection } from './connection.ts';
 import { copyContent } from './content.ts';
 import type { ClientContext } from './context.ts';
-import { handled, isTransient } from './errors.ts';
+import { isTransient } from './errors.ts';
 import type { ExtenderOptions } from './lease-extender.ts';
 import type { Nack } from './nack.ts';
 import { SettlementBatcher } from './settlement-batcher.ts';
@@ -29,6 +29,7 @@ export class Settlements {
   readonly #closing: AbortSignal;
   readonly #retryMs: number;
   readonly #extendForMs: number;
+  readonly #onBackgroundRetry: (retry: Promise<unknown>) => void;
   readonly #settlements = new SettlementBatcher<Entry, SettleItem>((entries) => this.#send(entries));
   readonly #extensions = new SettlementBatcher<Items['extend'], SettleItem>((extend) => this.#extend(extend));
 
@@ -36,7 +37,9 @@ export class Settlements {
     { backend, connection, retryMs }: ClientContext,
     closing: AbortSignal,
     { leaseMs, leadMs }: Pick<ExtenderOptions, 'leaseMs' | 'leadMs'>,
+    onBackgroundRetry: (retry: Promise<unknown>) => void,
   ) {
+    this.#onBackgroundRetry = onBackgroundRetry;
     this.#backend = backend;
     this.#connection = connection;
     this.#closing = closing;
@@ -95,7 +98,7 @@ export class Settlements {
     const answer = send();
     answer.catch((error: unknown) => {
       if (isTransient(error))
-        void handled(this.#connection.call(send, { forMs: BACKGROUND_RETRY_MS, signal: this.#closing }));
+        this.#onBackgroundRetry(this.#connection.call(send, { forMs: BACKGROUND_RETRY_MS, signal: this.#closing }));
     });
     return answer;
   }

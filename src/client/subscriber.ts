@@ -5,7 +5,7 @@ import { AttemptEndedError } from './attempt-errors.ts';
 import type { ClientContext, ErrorContext } from './context.ts';
 import { Delivery, type DeliveryHost } from './delivery.ts';
 import { Drainable, type Parent } from './drainable.ts';
-import { handled, isRefusal, UnrecoverableError } from './errors.ts';
+import { handled, isRefusal, isTransient, UnrecoverableError } from './errors.ts';
 import { Fetcher, type Taker } from './fetcher.ts';
 import { LeaseExtender, leadMsOf } from './lease-extender.ts';
 import { Presence } from './presence.ts';
@@ -78,7 +78,10 @@ export class Subscriber<K extends Task = Task> extends Drainable implements Asyn
         ? null
         : new Presence(context.backend, worker, settings.returnAfterMs, onLeaseError);
     const leadMs = leadMsOf(leaseMs, context.requestTimeoutMs);
-    const settlements = new Settlements(context, closing, { leaseMs, leadMs });
+    const settlements = new Settlements(context, closing, { leaseMs, leadMs }, (retry) => {
+      this.beginWork();
+      void retry.catch((error: unknown) => this.failDrain(error)).finally(() => this.endWork());
+    });
     this.#settlements = settlements;
     const extend = (leaseId: string) => settlements.extend(leaseId, leaseMs);
     const { maxRunMs } = settings;
@@ -91,7 +94,8 @@ export class Subscriber<K extends Task = Task> extends Drainable implements Asyn
       ended: (delivery, error) => {
         this.#fetcher.remove(delivery);
         this.#updatePresence();
-        if (error !== undefined) this.failDrain(error);
+        // After a transient error, a drain waits for the settlement's background retry instead.
+        if (error !== undefined && !isTransient(error)) this.failDrain(error);
         this.endWork();
       },
     };

@@ -5,7 +5,6 @@ import {
   Client,
   ClientClosedError,
   ClientDrainingError,
-  ConnectionError,
   type DrainOptions,
   DrainTimeoutError,
   type Task,
@@ -327,11 +326,11 @@ it('tasks that a lease call returns after close() are released', async () => {
 });
 
 /** Starts a drain of a worker with one task, which ends when the server has become unreachable. */
-async function drainInOutage(leaseMs: number, drainOptions: DrainOptions) {
+async function drainInOutage(leaseMs: number, drainOptions: DrainOptions, awaitedFailure = 'connection') {
   const server = await serverForTest();
   const proxy = await startProxy(server.url);
-  const failed = deferred<void>();
-  const client = clientFor(proxy.url, { onError: () => failed.resolve(), retryMs: 0 });
+  const failures: string[] = [];
+  const client = clientFor(proxy.url, { onError: (_, { during }) => failures.push(during), retryMs: 0 });
   const { id } = await client.publisher().publish('mail', 1);
   const { handler, begun, finish } = heldHandler();
   void client.subscriber('mail', { leaseMs }).run(handler);
@@ -341,7 +340,7 @@ async function drainInOutage(leaseMs: number, drainOptions: DrainOptions) {
   proxy.cut();
   const drained = client.drain(drainOptions);
   finish();
-  await failed.promise;
+  await eventually(() => failures.includes(awaitedFailure));
   return { drained, task: () => server.queue.task('mail', id), restore: () => Object.assign(proxy, { target }) };
 }
 
@@ -353,12 +352,16 @@ it('a drain outlasts an outage of the server, also if retryMs is short', async (
   expect(await task()).toMatchObject({ state: 'done', attempt: 1 });
 });
 
-it.each([
-  ['the lease', 1_500, HOUR_MS, ConnectionError],
-  ['its deadline', HOUR_MS, 0, DrainTimeoutError],
-])('a drain rejects if the outage outlasts %s', async (_, leaseMs, timeoutMs, type) => {
-  const { drained, task } = await drainInOutage(leaseMs, { timeoutMs });
-  await expect(drained).rejects.toThrow(type);
+it('a drain waits for a settlement that is retried in the background', async () => {
+  const { drained, restore } = await drainInOutage(1_500, { timeoutMs: HOUR_MS }, 'settle');
+  expect(await stands(drained)).toBe('pending');
+  restore();
+  await drained;
+});
+
+it('a drain rejects if the outage outlasts its deadline', async () => {
+  const { drained, task } = await drainInOutage(HOUR_MS, { timeoutMs: 0 });
+  await expect(drained).rejects.toThrow(DrainTimeoutError);
   expect(await task()).toMatchObject({ attempt: 1, settledAt: null });
 });
 
