@@ -150,6 +150,24 @@ def test_a_drain_outlasts_a_restart_of_the_server() -> None:
         assert [(task["state"], task["attempt"]) for task in server.tasks("a")] == [("done", 1)] * 2
 
 
+@pytest.mark.parametrize("restarts", [True, False])
+def test_a_drain_waits_for_a_settlement_that_is_retried_in_the_background(restarts: bool) -> None:
+    with server_of_its_own() as server, Client(server.url, retry_for=0) as client, ThreadPoolExecutor() as pool:
+        client.publisher().publish("a", 1)
+        task = client.subscriber("a", lease_time=3).next_task()
+        server.stop(kill=True)
+        with pytest.raises(ConnectionError):
+            task.success()
+        if restarts:
+            drained = pool.submit(client.drain, PATIENCE)
+            server.start()
+            drained.result()
+            assert [(task["state"], task["attempt"]) for task in server.tasks("a")] == [("done", 1)]
+        else:
+            with pytest.raises(TimeoutError, match="failed to settle or give back 1 tasks"):
+                client.drain(timeout=0)
+
+
 def test_a_drain_says_that_it_could_not_give_tasks_back(proxy: Proxy, topic: str) -> None:
     with Client(proxy.url) as client:
         client.publisher().publish(topic, 1)

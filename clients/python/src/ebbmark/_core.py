@@ -214,7 +214,7 @@ class Core:
 
     async def _disconnect(self) -> int:
         await self.wait_for_last_calls(lambda: self._in_hand == 0)
-        stranded = sum(len(subscriber.leases) for subscriber in self.subscribers)
+        stranded = sum(len(subscriber.leases) + subscriber.background_retries for subscriber in self.subscribers)
         self.settlements.close()
         self._http.close()
         self.engine.at_exit.discard(self.close)

@@ -64,6 +64,8 @@ class LeaseExtender:
     def __init__(self, core: Core, times: LeaseTimes) -> None:
         self.core = core
         self.leases: set[Lease] = set()
+        self.background_retries = 0
+        """Counts the settlements that are retried after their callers have got an error. A drain waits for them."""
         self._times = times
         self._loop = core.loop
         core.settle_for = max(core.settle_for, times.lease)
@@ -234,7 +236,13 @@ class LeaseExtender:
         # The server may keep the lease during a longer outage. The lease would then lapse, and cost an attempt.
         has_time = self._loop.time() < settlement.retry_until + _BACKGROUND_RETRY_SECONDS
         if error is not None and is_passing(error) and settlement.kind != "progress" and has_time:
+            if settlement.is_awaited:
+                self.background_retries += 1
+                self.core.hold()
             self._postpone(settlement._replace(is_awaited=False))
+        elif not settlement.is_awaited:
+            self.background_retries -= 1
+            self.core.let_go()
 
     def _postpone(self, settlement: _Settlement) -> None:
         if not self._postponed:
