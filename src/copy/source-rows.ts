@@ -4,8 +4,9 @@
  * A table that is added to `storage/tables.ts` is copied unchanged, unless its key has a shard. The target may have
  * another number of shards, so such a table needs a converter in `reshard.ts`. Without one, the copy skips the table.
  */
+
+import { KNOBS } from '../core/knobs.ts';
 import type { Scanned } from '../storage/auditable-store.ts';
-import { SCHEDULES_PER_READ } from '../storage/store.ts';
 import { type KeyOf, TABLES, type Table } from '../storage/tables.ts';
 import { cellsOf, type Item, keyOf, type Position, type TableRow } from './items.ts';
 import { logItems, type Route } from './logs.ts';
@@ -27,7 +28,7 @@ export const COPIED = (Object.keys(TABLES) as Table[]).filter(
 ) as readonly Scanned[];
 
 /** The page size of each table. The default suits rows of up to 100 KB. */
-const PAGE_ROWS: { readonly [T in Table]?: number } = { message: 1_000, topic: 1_000, schedule: SCHEDULES_PER_READ };
+const PAGE_ROWS: { readonly [T in Table]?: number } = { message: 1_000, topic: 1_000 };
 const DEFAULT_PAGE_ROWS = 100;
 
 /** Yields all rows for the target. @param from null: from the beginning */
@@ -47,7 +48,7 @@ const itemOf = (table: Table, row: object): Item => ({
 });
 
 async function* rowsOf({ source }: Route, table: Scanned, from: object | null): AsyncGenerator<object> {
-  const limit = PAGE_ROWS[table] ?? DEFAULT_PAGE_ROWS;
+  const limit = table === 'schedule' ? KNOBS.schedulePageRows : (PAGE_ROWS[table] ?? DEFAULT_PAGE_ROWS);
   for (let after = from; ; ) {
     const page = await source.scan(table, after as KeyOf<Scanned> | null, limit);
     yield* page;

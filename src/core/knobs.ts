@@ -148,6 +148,10 @@ export const KNOBS = {
   serviceBacklog: 1_000,
   /** The page size of the timer look-ahead, and the size of its sample of due timers. */
   lookaheadRows: 1_000,
+  /** The number of pages that one step of the timer look-ahead reads in each shard, before it loads topics. */
+  lookaheadPages: 10,
+  /** The number of shards that the timer look-ahead reads at once. Each holds a page in memory. */
+  lookaheadShards: 32,
   /**
    * The quota of the timer look-ahead, which loads topics whose timers are due. A loaded topic counts against the quota
    * while a service has work for it.
@@ -162,6 +166,28 @@ export const KNOBS = {
   walkedTopics: 16,
   /** How long the prefix cleaner waits before it frees the row of a prefix that has no settings left. */
   emptyPrefixMs: 60_000,
+  /** The number of schedules in one read. Each row has a payload, so a read takes up to 4 MiB. */
+  schedulePageRows: 16,
+  /** The page size of `scanPages`, which reads a whole table. */
+  auditPageRows: 1_000,
+  /** A waiting lease call is *wide* if it needs more searches than this (`lease-waiters.ts`). */
+  wideSearches: 30,
+  /**
+   * The number of searches that all wide lease calls together get before each commit. Otherwise one event could wake
+   * hundreds of them, and stall the server for seconds (Q10).
+   */
+  searchesPerCommit: 5_000,
+  /** The number of pages of open tasks that the loader reads at once in a log. */
+  parallelPages: 8,
+  /**
+   * `Deadlines` pauses after each scan, 1 ms for this many ids: 10 ms for 20,000. That is about as long as the scan
+   * takes, so scans cannot run back to back.
+   */
+  deadlinesPerPauseMs: 2_000,
+  /** Lease calls get smaller answers while more bytes of leased rows than this wait to be parsed (Q10). */
+  grantedBytes: 4 * ANSWER_BYTES,
+  /** The size of each cache of refused reports in `lease-grace.ts`. */
+  refusalBytes: 4 * MIB,
 
   // ── Queries
   /** The maximum number of rows that one page of a topic's tasks reads. */
@@ -247,6 +273,8 @@ export const KNOBS = {
   batchBytes: 512 * KIB,
   /** The period at which a server reads the database's clock. */
   clockSyncMs: 3_000,
+  /** The maximum number of open read breakers. It keeps their background probes from crowding out other requests. */
+  openBreakers: 256,
 
   // ── Several servers
   /** The period of a server's heartbeats. */

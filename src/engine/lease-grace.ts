@@ -5,6 +5,7 @@
 
 import { LRUCache } from 'lru-cache';
 import type { Environment } from '../api/environment.ts';
+import { KNOBS } from '../core/knobs.ts';
 import type { LeaseToken } from '../core/lease-token.ts';
 import type { TaskRow } from '../storage/tables.ts';
 import type { GroupCommit } from './group-commit.ts';
@@ -23,7 +24,10 @@ const WORKING_SECONDS = 40;
  */
 export const SCANNER_WORKING_SECONDS = WORKING_SECONDS + (2 * LEASE_GRACE_MS) / 1_000;
 /** The size limit of each of the caches `#refusedAt` and `#evictedAt`. */
-const REFUSALS = { maxSize: 4 * 1024 * 1024, sizeCalculation: (_: unknown, key: string) => 100 + 2 * key.length };
+const cacheLimit = () => ({
+  maxSize: KNOBS.refusalBytes,
+  sizeCalculation: (_: unknown, key: string) => 100 + 2 * key.length,
+});
 const NEVER = Number.NEGATIVE_INFINITY;
 
 export class LeaseGrace {
@@ -36,7 +40,7 @@ export class LeaseGrace {
   readonly #takenAt = new Map<number, number>();
   /** When a worker's report on a lease last failed at the store. The key is `LEASE-ID.TOPIC`. */
   readonly #refusedAt = new LRUCache<string, number>({
-    ...REFUSALS,
+    ...cacheLimit(),
     dispose: (at, key, reason) => {
       if (reason === 'evict') this.#evictedAt.set(key.slice(key.indexOf('.') + 1), at);
     },
@@ -45,7 +49,7 @@ export class LeaseGrace {
    * A fallback for leases that `#refusedAt` has evicted: the time of each topic's last evicted entry. Without it, a
    * flood of forged lease ids could push real leases out of `#refusedAt`, and end their grace early (Q10).
    */
-  readonly #evictedAt = new LRUCache<string, number>(REFUSALS);
+  readonly #evictedAt = new LRUCache<string, number>(cacheLimit());
   /** The times of the last durable commits that were at least a second apart, the oldest first. */
   readonly #workedAt: number[] = Array(SCANNER_WORKING_SECONDS).fill(NEVER);
 

@@ -43,7 +43,6 @@ const LOADING_TOPIC_BYTES = 8 * 1024;
 
 /** If a log's open tasks fill more pages than this, its topic loads apart from its batch (`slow-loads.ts`). */
 const QUICK_PAGES = 2;
-const PARALLEL_PAGES = 8;
 const PAGE_RETRY_MS = 500;
 
 /** The rows of a topic that one read returns. */
@@ -468,12 +467,12 @@ export class Loader {
     };
     const readOrRetry = (page: { from: number; to: number }, index: number) =>
       read(page).catch((error: unknown) => {
-        // Retries a timed-out page once, so that the pages read so far are not wasted. The first `PARALLEL_PAGES` pages
-        // get no retry: little is lost yet, and a quick failure lets callers skip the topic sooner.
-        if (index < PARALLEL_PAGES || !(error instanceof PartitionTimeoutError)) throw error;
+        // Retries a timed-out page once, so that the pages read so far are not wasted. The first pages get no retry:
+        // little is lost yet, and a quick failure lets callers skip the topic sooner.
+        if (index < KNOBS.parallelPages || !(error instanceof PartitionTimeoutError)) throw error;
         return pause(this.#context, PAGE_RETRY_MS).then(() => read(page));
       });
-    for await (const rows of pMapIterable(openPagesOf(log), readOrRetry, { concurrency: PARALLEL_PAGES }))
+    for await (const rows of pMapIterable(openPagesOf(log), readOrRetry, { concurrency: KNOBS.parallelPages }))
       rows.forEach(visit);
   }
 }

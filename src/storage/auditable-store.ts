@@ -1,3 +1,4 @@
+import { KNOBS } from '../core/knobs.ts';
 import type { Store } from './store.ts';
 import { DELAYED_TIER, type KeyOf, type Rows, type Table } from './tables.ts';
 
@@ -24,17 +25,15 @@ export interface AuditableStore extends Store {
   tolerateLostContent?(): void;
 }
 
-const SCAN_PAGE_ROWS = 1_000;
-
 /** Yields a whole table, page by page. */
 export async function* scanPages<T extends Scanned>(
   store: AuditableStore,
   table: T,
 ): AsyncGenerator<readonly Rows[T][]> {
   for (let after: Rows[T] | null = null; ; ) {
-    const page: readonly Rows[T][] = await store.scan(table, after as KeyOf<T> | null, SCAN_PAGE_ROWS);
+    const page: readonly Rows[T][] = await store.scan(table, after as KeyOf<T> | null, KNOBS.auditPageRows);
     yield page;
-    if (page.length < SCAN_PAGE_ROWS) return;
+    if (page.length < KNOBS.auditPageRows) return;
     after = page.at(-1)!;
   }
 }

@@ -172,15 +172,12 @@ export async function delayedPage(store: Store, from: KeyOf<'delayed'>, limit: n
   return { rows, next: rows.length < limit ? null : delayedAfter(rows.at(-1)!) };
 }
 
-/** The number of schedules in one read. Each row has a payload, so a read takes up to 4 MiB. */
-export const SCHEDULES_PER_READ = 16;
-
 /** Yields all pages of `readPage`. */
 export async function* pagesOf<T extends Paged>(
   store: Pick<Store, 'readPage' | 'shards'>,
   table: T,
 ): AsyncGenerator<readonly Rows[T][]> {
-  const limit = table === 'schedule' ? SCHEDULES_PER_READ : store.shards > 1 ? KNOBS.sharedPageRows : 1_000;
+  const limit = table === 'schedule' ? KNOBS.schedulePageRows : store.shards > 1 ? KNOBS.sharedPageRows : 1_000;
   for (let after: KeyOf<T> | null = null; ; ) {
     const page: readonly Rows[T][] = await store.readPage(table, after, limit);
     yield page;

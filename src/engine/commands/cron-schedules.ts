@@ -39,7 +39,7 @@ import {
   stateOf,
 } from '../../core/schedule.ts';
 import type { TopicSettings } from '../../core/settings.ts';
-import { pagesOf, SCHEDULES_PER_READ } from '../../storage/store.ts';
+import { pagesOf } from '../../storage/store.ts';
 import type { KeyOf } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
 import { withDecoding, withReserved } from '../state/read-budget.ts';
@@ -115,7 +115,7 @@ export async function schedules(engine: Engine, request: FullArgs<'schedules'>[0
   const page: ScheduleSummary[] = first === null ? [] : [summaryOf(first)];
   for (let isMore = isAtStart || after.startsWith(prefix); isMore && page.length < limit; ) {
     await engine.topicScan.checkedPause(prefix);
-    const perStep = Math.ceil((SCHEDULES_PER_READ * engine.steps.rows) / KNOBS.stepRows);
+    const perStep = Math.ceil((KNOBS.schedulePageRows * engine.steps.rows) / KNOBS.stepRows);
     const count = Math.min(perStep, limit - page.length);
     const name = page.at(-1)?.name ?? (isAtStart ? prefix : after);
     const read = () => engine.store.readPage('schedule', name === '' ? null : { name }, count, isOutside);

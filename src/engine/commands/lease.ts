@@ -61,11 +61,7 @@ interface Call {
   hasMetBlocked: boolean;
 }
 
-/**
- * Backpressure for leased rows that wait in memory to be parsed (Q10). Above this many bytes, the size limit of each
- * lease call drops from `ANSWER_BYTES` to `BACKLOGGED_BYTES`.
- */
-const MAX_GRANTED_BYTES = 4 * ANSWER_BYTES;
+/** Replaces `ANSWER_BYTES` as the size limit of a lease call while `KNOBS.grantedBytes` is exceeded. */
 const BACKLOGGED_BYTES = ANSWER_BYTES / 64;
 
 /**
@@ -91,7 +87,7 @@ export function lease(engine: Engine, asked: CheckedLease): readonly Grant[] | n
     ended: [],
     skipped: 0,
     bytes: 0,
-    maxBytes: engine.loader.budget.grantedBytes > MAX_GRANTED_BYTES ? BACKLOGGED_BYTES : ANSWER_BYTES,
+    maxBytes: engine.loader.budget.grantedBytes > KNOBS.grantedBytes ? BACKLOGGED_BYTES : ANSWER_BYTES,
     misses: [],
     expected: 0,
     awaitsFeeder: false,

@@ -20,11 +20,6 @@ import type { ParkingContext } from './context.ts';
 import type { TimerReader } from './timer-reader.ts';
 import { withAvailableTopics } from './with-topics.ts';
 
-/** The number of pages that one step reads in each shard, before it loads topics. */
-const PAGES_PER_STEP = 10;
-/** The number of shards that are read at once. Each holds a page in memory. */
-const CONCURRENT_SHARDS = 32;
-
 interface Context extends ParkingContext {
   readonly timerReader: TimerReader;
   readonly steps: StepScheduler;
@@ -55,7 +50,7 @@ export class TimerLookahead {
   /** Reads further pages of all shards, and loads some topics. @returns whether another step should follow at once */
   async step(): Promise<boolean> {
     const shards = [...this.#engine.shards.served];
-    const areBehind = await pMap(shards, (shard) => this.#readShard(shard), { concurrency: CONCURRENT_SHARDS });
+    const areBehind = await pMap(shards, (shard) => this.#readShard(shard), { concurrency: KNOBS.lookaheadShards });
     const hasLoaded = await this.#loadSome();
     return hasLoaded || areBehind.includes(true);
   }
@@ -63,7 +58,7 @@ export class TimerLookahead {
   /** @returns whether more timers are due */
   async #readShard(shard: number): Promise<boolean> {
     try {
-      for (let page = 0; page < PAGES_PER_STEP; page++) if (!(await this.#readPage(shard))) return false;
+      for (let page = 0; page < KNOBS.lookaheadPages; page++) if (!(await this.#readPage(shard))) return false;
       return true;
     } catch (error) {
       // Goes on with the other shards. The timer reader needs the same partition, and logs its failure.

@@ -8,16 +8,10 @@
 import type { CheckedLease } from '../../api/validate.ts';
 import { minimalPrefixes } from '../../core/api-key.ts';
 import { TIERS } from '../../core/bounds.ts';
+import { KNOBS } from '../../core/knobs.ts';
 import type { Topic } from '../state/topic.ts';
 import { PrefixIndex } from '../util/prefix-index.ts';
 import { addTo, deleteFrom } from '../util/set-index.ts';
-
-/**
- * Limits the work for waiters that name many topics or prefixes. A waiter is *wide* if it needs more than `wide`
- * searches (see `searchesOf`). Before each commit, all wide waiters together get `perCommit` searches. Otherwise one
- * event could wake hundreds of them, and stall the server for seconds (Q10).
- */
-const SEARCHES = { wide: 30, perCommit: 5_000 };
 
 /**
  * Counts the searches of a lease call: one for each topic or prefix that it names. A lease by priority repeats them in
@@ -148,12 +142,12 @@ export class LeaseWaiters {
 
   /**
    * Serves the woken waiters in FIFO order. It then offers their topics again, and repeats until no more waiters wake.
-   * When the budget in `SEARCHES` is used up, the remaining wide waiters stay woken until the next commit.
+   * When `KNOBS.searchesPerCommit` is used up, the remaining wide waiters stay woken until the next commit.
    * @param isFull whether the commit has no room for more leases. All remaining waiters then stay woken
    */
   serve(isFull: () => boolean): void {
     if (this.#woken.size === 0) return;
-    let searchesLeft = SEARCHES.perCommit;
+    let searchesLeft = KNOBS.searchesPerCommit;
     for (let tried = -1; tried < this.#tried.size; ) {
       tried = this.#tried.size;
       const postponed = new Set<Topic>();
@@ -161,7 +155,7 @@ export class LeaseWaiters {
       for (const [waiter, topic] of this.#woken) {
         if (isFull()) break;
         const searches = searchesOf(waiter.request);
-        if (searches > SEARCHES.wide) {
+        if (searches > KNOBS.wideSearches) {
           if (searchesLeft <= 0) continue;
           searchesLeft -= searches;
         }

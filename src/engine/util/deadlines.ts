@@ -3,6 +3,7 @@
  * cheap, and finding the due ids takes a full scan. That pays off, because most tasks are settled long before their
  * deadline.
  */
+import { KNOBS } from '../../core/knobs.ts';
 
 /** Records how to undo each change. The undo log implements it. */
 export interface Recorder {
@@ -11,12 +12,6 @@ export interface Recorder {
 
 /** A recorder that discards undo entries, for a map that is still being built. */
 export const UNRECORDED: Recorder = { record: () => {} };
-
-/**
- * After each scan, `nextAt` is at least 1 ms away for this many ids: 10 ms for 20,000. That is about as long as the
- * scan takes, so scans cannot run back to back.
- */
-const IDS_PER_PAUSE_MS = 2_000;
 
 export class Deadlines {
   /** When `due` should be called next. It may be earlier than every deadline. Infinity: no id has a deadline. */
@@ -66,7 +61,7 @@ export class Deadlines {
       if (at <= now) due.push(id);
       else if (at < next) next = at;
     });
-    this.nextAt = Math.max(next, now + Math.floor(this.#times.size / IDS_PER_PAUSE_MS));
+    this.nextAt = Math.max(next, now + Math.floor(this.#times.size / KNOBS.deadlinesPerPauseMs));
     return due.sort((a, b) => a - b);
   }
 

@@ -5,12 +5,12 @@
  * reads, and starve the healthy topics (Q8). So after one time-out, reads of that partition fail at once. A probe
  * repeats the latest of them in the background, and closes the breaker when it no longer times out.
  */
+
+import { KNOBS } from '../../core/knobs.ts';
 import { pause } from '../../core/runtime.ts';
 import { PartitionTimeoutError } from '../store.ts';
 import type { Cells, Connection, RangeQuery, RowsQuery } from './wide-column.ts';
 
-/** The maximum number of open breakers. It keeps their background probes from crowding out other requests. */
-const MAX_OPEN = 256;
 /** A breaker also closes if no read has asked for its partition for this long. */
 const UNUSED_MS = 60_000;
 const PROBE_PAUSE_MS = 100;
@@ -66,7 +66,7 @@ export class ReadBreaker {
 
   /** Opens a partition's breaker, and resolves when it has closed again. */
   async #trip(partition: string, error: PartitionTimeoutError, probe: Read): Promise<void> {
-    if (this.#open.has(partition) || this.#open.size >= MAX_OPEN) return;
+    if (this.#open.has(partition) || this.#open.size >= KNOBS.openBreakers) return;
     const { runtime } = this.#connection;
     const breaker = { error, probe, askedAt: runtime.monotonic() };
     this.#open.set(partition, breaker);

@@ -102,6 +102,17 @@ const SMALL: Readonly<Record<keyof Knobs, readonly number[]>> = {
   carriedBytes: [30_000, 100_000],
   fencedKeys: [1],
   formerServers: [1, 4],
+  schedulePageRows: [1, 2],
+  auditPageRows: [5, 50],
+  wideSearches: [0, 2],
+  searchesPerCommit: [1, 5],
+  parallelPages: [2, 4],
+  deadlinesPerPauseMs: [10],
+  grantedBytes: [100],
+  refusalBytes: [600],
+  lookaheadPages: [1, 2],
+  lookaheadShards: [1, 2],
+  openBreakers: [1, 2],
 };
 
 /** Each knob with its first value in `SMALL`, which is usually the smallest. */
