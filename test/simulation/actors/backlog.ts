@@ -11,7 +11,7 @@ const ABSENCE_MS = 12 * DAY_MS;
 const CAUGHT_UP_MS = 60_000;
 
 /** A schedule that never fires: it is due in July, and simulated time runs from November for a few months at most. */
-const SCHEDULE = { topic: BACKLOG_TOPIC, pattern: '0 0 1 7 *', payload: 'scheduled' };
+export const IDLE_SCHEDULE = { topic: BACKLOG_TOPIC, pattern: '0 0 1 7 *', payload: 'scheduled' };
 
 /** The options of the tasks that are not leased before the first freeze, by message id. */
 const WAITING: Readonly<Record<string, Partial<TaskInput>>> = {
@@ -46,7 +46,7 @@ export class Backlog extends Client<World> {
     const [ack, nack] = [[{ leaseId: leaseOf.done! }], [{ leaseId: leaseOf.dead!, dead: true }]];
     await this.#ask((queue) => queue.settle({ ack, nack }));
     const ids = (await this.#enqueue(WAITING)).map(({ id }) => id!);
-    for (const name of ['kept', 'deleted']) await this.#ask((queue) => queue.setSchedule(name, SCHEDULE));
+    for (const name of ['kept', 'deleted']) await this.#ask((queue) => queue.setSchedule(name, IDLE_SCHEDULE));
     if (this.world.servers.running.length > 1 && this.random.chance(0.7)) await this.#freezeOne();
     for (const id of ids.slice(-2)) await this.#ask((queue) => queue.cancel(BACKLOG_TOPIC, id));
     await this.#ask((queue) => queue.deleteSchedule('deleted'));

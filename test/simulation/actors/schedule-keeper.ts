@@ -1,12 +1,15 @@
 import { CATCH_UP_MS } from '../../../src/core/bounds.ts';
 import { Random } from '../random.ts';
 import type { PlannedSchedule } from '../scenario.ts';
+import { IDLE_SCHEDULE } from './backlog.ts';
 import { Client, type World } from './client.ts';
 
 /** An actor that creates a schedule, may update its payload repeatedly, and finally deletes it. */
 export class ScheduleKeeper extends Client<World> {
   readonly #plan: PlannedSchedule;
   #version = 0;
+  /** The names of schedules that never fire. They sort first, so a server must read past them after a restart. */
+  readonly #idle = Array.from({ length: this.random.int(0, 8) }, (_, index) => `idle-${index}`);
 
   constructor(plan: PlannedSchedule, world: World) {
     super('schedule keeper', new Random(plan.seed), world);
@@ -15,6 +18,8 @@ export class ScheduleKeeper extends Client<World> {
 
   /** Creates the schedule. Runs before faults begin. */
   async create(): Promise<void> {
+    for (const name of this.#idle) await this.world.servers.direct((queue) => queue.setSchedule(name, IDLE_SCHEDULE));
+    await this.#deleteIdle(this.random.int(0, 3));
     await this.configureWithRetry(this.#plan.topic, this.#plan.patch);
     while ((await this.#set()).kind !== 'ok') await this.sleep(this.random.exponential(50));
   }
@@ -38,6 +43,7 @@ export class ScheduleKeeper extends Client<World> {
       if (answer.kind === 'ok' && answer.value.nextAt! > due) break;
       await this.sleep(100);
     }
+    await this.#deleteIdle(0);
     for (;;) {
       const answer = await this.call('deleteSchedule', { name }, async (queue) => {
         await queue.deleteSchedule(name);
@@ -46,6 +52,11 @@ export class ScheduleKeeper extends Client<World> {
       if (answer.kind === 'ok' || (answer.kind === 'refused' && answer.code === 'schedule-not-found')) return;
       await this.sleep(100);
     }
+  }
+
+  /** Deletes all idle schedules but the first `kept`. On Cassandra, each deletion leaves a placeholder row. */
+  async #deleteIdle(kept: number): Promise<void> {
+    for (const name of this.#idle.splice(kept)) await this.world.servers.direct((queue) => queue.deleteSchedule(name));
   }
 
   #set() {
