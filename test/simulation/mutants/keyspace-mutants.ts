@@ -145,6 +145,12 @@ export const KEYSPACE_MUTANTS: readonly Mutant[] = [
     ']',
   ),
   onKeyspace(
+    'live-row-skipped',
+    'a read that skips placeholders also skips the first row after them',
+    'keys[firstLive - 1]',
+    'keys[firstLive]',
+  ),
+  onKeyspace(
     'replaced-content-stays',
     'the chunks of replaced content are never deleted',
     'partition.chunkDeletions.set(deletionName(write.cells), write);',

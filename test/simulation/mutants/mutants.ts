@@ -189,6 +189,12 @@ export const MUTANTS: readonly Mutant[] = [
   ),
   one('left-and-stayed', 'a moved task also stays live in its old row', "status: 'moved',", "status: 'ready',"),
   one(
+    'later-schedules-asleep',
+    'a restart sets timers only for the first page of schedules',
+    "if (engine.scheduler.waiters.isStopped || !engine.owns('schedule', {})) return;",
+    'return;',
+  ),
+  one(
     'firing-id-forgotten',
     'the message id of a firing expires before its schedule records the firing',
     'dedupWindowMs === null || !(isFiringId(messageId)',
@@ -320,6 +326,12 @@ export const MUTANTS: readonly Mutant[] = [
     'task.taskId === null && !isPastRetention(task, now))',
     'task.taskId === null && message.settledAt === null)',
     { seeds: 1_000 },
+  ),
+  one(
+    'wide-waiter-dropped',
+    'a woken call goes back to sleep if the commit has no searches left for it',
+    'if (searchesLeft <= 0) continue;',
+    'if (searchesLeft <= 0) { this.#woken.delete(waiter); continue; }',
   ),
   one(
     'workers-sleep',
