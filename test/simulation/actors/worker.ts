@@ -21,7 +21,7 @@ export class Worker extends Client {
 
   #request(): Omit<LeaseRequest, 'signal'> {
     const { random } = this;
-    const { topics, saturated, batchFactor } = this.world.scenario;
+    const { topics, saturated, batchFactor, profile } = this.world.scenario;
     if (saturated) return { max: random.pick([1, 1, 3]) * batchFactor, waitMs: 500, worker: this.name };
     const asked = random.weighted({ all: 5, name: 3, names: 1, prefix: 1 });
     const names =
@@ -32,10 +32,17 @@ export class Worker extends Client {
           : asked === 'names'
             ? topics.filter(() => random.chance(0.6)).map(({ name }) => name)
             : [`${random.pick(topics).name[0]}*`];
+    const max = random.pick([1, 1, 1, 3, 10]) * batchFactor;
+    const waitMs = random.pick([0, 50, 500, 3000]);
+    // A call that only prefetches must not wait. It may also skip ready tasks, which the rules for calm runs forbid.
+    const maxAhead = waitMs > 0 || profile === 'calm' ? max - 1 : max;
     return {
       ...(names === undefined ? {} : { topics: names }),
-      max: random.pick([1, 1, 1, 3, 10]) * batchFactor,
-      waitMs: random.pick([0, 50, 500, 3000]),
+      max,
+      waitMs,
+      ...(random.chance(0.2) ? { ahead: random.int(0, maxAhead) } : {}),
+      // The HTTP server makes such a call before each long poll.
+      ...(waitMs === 0 && random.chance(0.3) ? { precedesWait: true } : {}),
       ...(random.chance(0.15) ? { maxPerTopic: random.int(1, 2) } : {}),
       ...(random.chance(0.1) ? { priorities: [random.int(0, 9), random.int(0, 9), 5] } : {}),
       ...(random.chance(0.15) ? { order: 'priority' as const } : {}),
