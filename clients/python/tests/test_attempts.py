@@ -111,6 +111,19 @@ def test_a_long_traceback_keeps_the_frame_of_the_handler(client: Client, topic: 
     assert stack and "in deliver" in stack and stack.endswith("in f50\n")
 
 
+def test_a_failure_keeps_a_falsy_cause(client: Client, topic: str) -> None:
+    class EmptyError(Exception):
+        def __len__(self) -> int:
+            return 0
+
+    def fail(task: Task) -> None:
+        raise LookupError from EmptyError()
+
+    with in_background(client, client.subscriber(topic).run, fail), pytest.raises(TaskFailedError) as caught:
+        client.publisher().publish(topic, 1, max_attempts=1).result()
+    assert caught.value.error is not None and len(caught.value.error.causes or []) == 1
+
+
 def test_a_failure_keeps_its_class_code_causes_and_traceback(client: Client, topic: str) -> None:
     def connect(task: Task) -> None:
         try:

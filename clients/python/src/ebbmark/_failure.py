@@ -101,7 +101,8 @@ def _causes(error: BaseException) -> Iterator[BaseException]:
     unvisited = deque([error])
     while unvisited:
         outer = unvisited.popleft()
-        direct = outer.__cause__ or (None if outer.__suppress_context__ else outer.__context__)
+        implicit = None if outer.__suppress_context__ else outer.__context__
+        direct = implicit if outer.__cause__ is None else outer.__cause__
         for cause in (*_members(outer), direct):
             if cause is not None and id(cause) not in seen:
                 seen.add(id(cause))
