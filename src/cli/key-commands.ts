@@ -34,7 +34,11 @@ export function addKeyCommands(program: Command, env: Environment): void {
       several(topicPrefix),
     )
     .option('--expires <time>', 'How long the key is valid, such as 90d (default: until it is revoked).', durationMs)
-    .option('--rate <n>', 'Most requests a second to each server (default: no limit).', positive)
+    .option(
+      '--rate <n>',
+      'Most requests a second to each server; settlements count apart (default: no limit).',
+      positive,
+    )
     .option('--burst <n>', 'With --rate: most requests at once (default: as --rate).', positive)
     .option('--description <text>', 'Notes for people.');
   withKeys(create, env, 'create', createKey);
