@@ -2,7 +2,7 @@
 import { expect, test, vi } from 'vitest';
 import type { LeaseRequest } from '../../src/api/queue.ts';
 import { State } from '../../src/engine/state/state.ts';
-import { fill, namesOf } from '../engine/support/parking.ts';
+import { fill, namesOf, work } from '../engine/support/parking.ts';
 import { releaseAll } from '../support/queue.ts';
 import { inCluster, ROOMY } from './story.ts';
 
@@ -33,11 +33,11 @@ test.each<[string, Case]>([
     await loop.sleep(5_000);
     const cold = servers.running[0]!.queue;
     const decisions = vi.spyOn(State.prototype, 'attempt');
-    const work = async (): Promise<void> => {
+    const leaseAndAck = async (): Promise<void> => {
       const [task] = await cold.lease({ ...request, waitMs: 10_000 });
       await cold.settle({ ack: [{ leaseId: task!.leaseId }] });
     };
-    await Promise.all(Array.from({ length: CALLS }, work));
+    await Promise.all(Array.from({ length: CALLS }, leaseAndAck));
     expect(decisions.mock.calls.length / CALLS).toBeLessThan(20);
   }),
 );
@@ -50,14 +50,33 @@ test.each([{ maxInFlight: 1 }, { minIntervalMs: 100 }, { ordered: true }])(
       await running[0]!.queue.configure('t', settings);
       // One server owns the topic, and the other one forwards its calls.
       for (const { queue } of running) {
-        const work = async (): Promise<void> => {
+        const leaseAndAck = async (): Promise<void> => {
           const [task] = await queue.lease({ topics: ['t'], waitMs: 20_000 });
           await loop.sleep(10);
           await queue.settle({ ack: [{ leaseId: task!.leaseId }] });
         };
         const decisions = vi.spyOn(State.prototype, 'attempt').mockClear();
-        await Promise.all([fill(queue, ['t'], calls), ...Array.from({ length: calls }, work)]);
+        await Promise.all([fill(queue, ['t'], calls), ...Array.from({ length: calls }, leaseAndAck)]);
         expect(decisions.mock.calls.length / calls).toBeLessThan(15);
       }
+    }),
+);
+
+test.each(['fair', 'priority'] as const)(
+  'a parked topic whose limit opens wakes few idle calls, in %s order',
+  (order) =>
+    inCluster({ servers: 1, shards: 2, timeScale: 1_000, ...ROOMY, topicBytes: 30_000 }, async ({ queue, loop }) => {
+      const topics = namesOf('t/', 60);
+      await queue.configure('t/*', { minIntervalMs: 20_000 });
+      for (const topic of topics) {
+        await fill(queue, [topic], 2);
+        await work(queue, 1, { topics: [topic] });
+        await loop.sleep(100);
+      }
+      const calls = topics.map(() => work(queue, 1, { order, waitMs: 30_000 }));
+      await loop.sleep(2_000);
+      const decisions = vi.spyOn(State.prototype, 'attempt');
+      expect((await Promise.all(calls)).flat().sort()).toEqual(topics);
+      expect(decisions.mock.calls.length / topics.length).toBeLessThan(20);
     }),
 );

@@ -50,6 +50,10 @@ type PollState =
   | { readonly name: 'committing'; readonly tasks: readonly Grant[]; readonly durable: Promise<void> }
   | { readonly name: 'answered'; readonly tasks: readonly Grant[] };
 
+/** Whether a call has no tasks yet, and will decide again without a wake-up. */
+const isUndecided = (state: PollState): boolean =>
+  state.name === 'leasing' || (state.name === 'committing' && state.tasks.length === 0);
+
 /** Leases tasks. If none is ready, waits up to `request.waitMs` for the first one. */
 export const leaseOrWait = (
   engine: Engine,
@@ -66,6 +70,8 @@ class LongPoll {
   #activeSince: number;
   #failedReads = 0;
   #state: PollState = { name: 'leasing' };
+  /** Resolves the promise that `#onWoken` has returned last. */
+  #reportOutcome: ((hasLeased: boolean) => void) | undefined;
 
   constructor(engine: Engine, request: CheckedLease, signal: AbortSignal | undefined) {
     this.#engine = engine;
@@ -112,6 +118,7 @@ class LongPoll {
     const previous = this.#state;
     this.#state = next;
     if (previous.name === 'waiting') previous.wait.close();
+    if (!isUndecided(next)) this.#reportOutcome?.(next.name === 'committing');
   }
 
   /**
@@ -179,8 +186,8 @@ class LongPoll {
     return this.#engine.feeder.isSearching(request, KNOBS.searchSteps);
   }
 
-  /** Tries to lease again after a wake-up, right before a commit. @returns whether the call has stopped waiting */
-  #onWoken(): boolean {
+  /** Tries to lease again after a wake-up, right before a commit. @returns see `Waiter.serve` */
+  #onWoken(): ReturnType<Waiter['serve']> {
     const { state, store, commits, feeder, env } = this.#engine;
     this.#activeSince = env.monotonic();
     feeder.checkRoom(this.#request);
@@ -195,6 +202,7 @@ class LongPoll {
       this.#avoidUnavailable(error);
       this.#enter({ name: 'leasing' });
     }
+    if (isUndecided(this.#state)) return new Promise((resolve) => (this.#reportOutcome = resolve));
     return this.#state.name !== 'waiting';
   }
 
@@ -230,7 +238,7 @@ function addWaiter(engine: Engine, caller: Omit<Waiter, 'end'>, ms: number, sign
   const { promise, resolve, reject } = deferred<void>();
   // Avoids an unhandled rejection: `serve` may throw before the call awaits the promise.
   promise.catch(() => {});
-  const serve = (): boolean => {
+  const serve: Waiter['serve'] = () => {
     try {
       return caller.serve();
     } catch (error) {

@@ -27,8 +27,12 @@ export interface Waiter {
    * later call.
    */
   readonly isPeer: boolean;
-  /** Tries to lease. @returns whether the waiter is done, and can be removed */
-  serve(): boolean;
+  /**
+   * Tries to lease.
+   * @returns whether the waiter is done, and can be removed. A promise: the waiter is done, but its call must decide
+   * again, usually after a read. The promise says whether the call has then leased tasks
+   */
+  serve(): boolean | Promise<boolean>;
   /** Runs once, when the waiter is removed. */
   end(): void;
 }
@@ -40,6 +44,8 @@ interface WaiterEvents {
   offerAgain(topic: Topic): void;
   /** Runs when a peer was told about a topic's ready tasks. The peer may lease only some of them, or none. */
   toldPeer(topic: Topic): void;
+  /** Runs when a call that a topic has woken must decide again. The listener must pass on the tasks that it leaves. */
+  undecided(topic: Topic, hasLeased: Promise<boolean>): void;
 }
 
 export class LeaseWaiters {
@@ -161,10 +167,11 @@ export class LeaseWaiters {
         }
         this.#woken.delete(waiter);
         this.#tried.add(waiter);
-        const isServed = waiter.serve();
-        if (isServed) this.remove(waiter);
+        const outcome = waiter.serve();
+        if (outcome !== false) this.remove(waiter);
         if (topic === null) continue;
-        if (isServed && waiter.isPeer) this.#on.toldPeer(topic);
+        if (typeof outcome !== 'boolean') this.#on.undecided(topic, outcome);
+        else if (outcome && waiter.isPeer) this.#on.toldPeer(topic);
         else postponed.add(topic);
       }
       this.#postponed = null;

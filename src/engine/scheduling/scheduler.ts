@@ -5,7 +5,7 @@
  * Timers and wake-ups are not in the undo log. Instead, the scheduler recomputes them from a topic's state after each
  * decision, rollback and load. A timer that fires too early is harmless: it finds no work, and is set again.
  */
-import type { Environment } from '../../api/environment.ts';
+import { type Environment, within } from '../../api/environment.ts';
 import { RecentWorkers } from '../../api/recent-workers.ts';
 import { DUE_TICK_MS } from '../../core/bounds.ts';
 import { DELAYED_TIER, type KeyOf, type TaskRow } from '../../storage/tables.ts';
@@ -69,6 +69,9 @@ export interface Listeners {
 /** The delay between telling a peer about a topic's tasks and offering the remaining ones to other calls. */
 const PEER_OFFER_MS = 50;
 
+/** How long other calls stay asleep while a woken call reads rows. That call may be stuck at another, slow topic. */
+const UNDECIDED_MS = 200;
+
 /** The mean time for which leases skip a topic whose rows were unavailable. */
 const BACKOFF_MS = 1_000;
 
@@ -128,7 +131,13 @@ export class Scheduler {
         if (topic !== undefined) [topic, topic].forEach(offerAgain);
       });
     };
-    this.waiters = new LeaseWaiters({ woken: on.woken, offerAgain, toldPeer });
+    // Offers the topic only after the call has decided. Otherwise each waiting call would wake, and miss the same row.
+    const undecided = async (topic: Topic, hasLeased: Promise<boolean>): Promise<void> => {
+      if (await within(env, UNDECIDED_MS, hasLeased, false)) offerAgain(topic);
+      // Wakes all calls once. With `offerAgain`, calls that cannot use the topic could wake each other for ever.
+      else if (topic.isServed && this.isLeasable(topic, null)) this.waiters.wakeFor(topic.name);
+    };
+    this.waiters = new LeaseWaiters({ woken: on.woken, offerAgain, toldPeer, undecided });
     const offerAll = (names: readonly string[]): void => {
       for (const topic of names.flatMap((name) => topics.get(name) ?? [])) this.offer(topic);
     };
