@@ -5,6 +5,7 @@ import { State } from '../../src/engine/state/state.ts';
 import { fill, namesOf, work } from '../engine/support/parking.ts';
 import { releaseAll } from '../support/queue.ts';
 import { inCluster, ROOMY } from './story.ts';
+import { setKnobs } from './world/knobs.ts';
 
 const CALLS = 200;
 const MANY = namesOf('t/', CALLS);
@@ -80,3 +81,21 @@ test.each(['fair', 'priority'] as const)(
       expect(decisions.mock.calls.length / topics.length).toBeLessThan(20);
     }),
 );
+
+test('a search among blocked topics wakes few idle calls for each topic that it finds', () =>
+  inCluster({ servers: 1, shards: 1, timeScale: 1_000, ...ROOMY, topicBytes: 30_000 }, async ({ queue, loop }) => {
+    setKnobs({ indexPageTopics: 4 });
+    const topics = namesOf('t/', 240);
+    const open = topics.filter((_, index) => index % 4 === 0);
+    await queue.configure('t/*', { paused: true });
+    for (const topic of topics) {
+      if (!open.includes(topic)) await queue.configure(topic, { paused: true });
+      await fill(queue, [topic]);
+    }
+    const calls = open.map(() => work(queue, 1, { waitMs: 30_000 }));
+    await loop.sleep(2_000);
+    const decisions = vi.spyOn(State.prototype, 'attempt');
+    await queue.configure('t/*', { paused: false });
+    expect((await Promise.all(calls)).flat().sort()).toEqual(open);
+    expect(decisions.mock.calls.length / open.length).toBeLessThan(25);
+  }));

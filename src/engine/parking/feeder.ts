@@ -15,6 +15,7 @@ import { minimalPrefixes } from '../../core/api-key.ts';
 import { ALL_TIERS, TIERS } from '../../core/bounds.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { fnv1a, shardOf } from '../../core/message-keys.ts';
+import { pause } from '../../core/runtime.ts';
 import type { Waiter } from '../scheduling/lease-waiters.ts';
 import { allowsPrefetch, type Selection } from '../scheduling/ready-topics.ts';
 import { TimerQueue } from '../scheduling/timer-queue.ts';
@@ -26,6 +27,8 @@ import { Feed } from './prefix-feed.ts';
 
 /** The delay before waiting calls try again after a failed read. */
 const RETRY_MS = 500;
+/** How long one woken call has to continue a feed's search, before all waiting calls of the feed are woken. */
+const STALLED_MS = 200;
 
 /** How long a feed keeps searching after the last call that needed it, so that the caller's next call finds a topic. */
 const KEEP_READING_MS = 500;
@@ -361,9 +364,7 @@ export class Feeder {
       await topicScan.pause(feed.prefix);
       const isWanted = env.monotonic() < feed.wantedAt + KEEP_READING_MS || scheduler.waiters.selectAll(feed.prefix);
       const [found] = feed.line.keys();
-      // A call of another feed may have leased the tasks that this step found. This feed's waiting calls must still
-      // wake up, because only they clear its line and continue its search.
-      if (found !== undefined) scheduler.waiters.wakeFor(found, (request) => isServedBy(request, feed));
+      if (found !== undefined) await this.#wakeCallsOf(feed, found);
       else if (!feed.isComplete && isWanted && !scheduler.waiters.isStopped) void this.#step(feed, topics);
     };
     const retryLater = (error: unknown): void => {
@@ -375,6 +376,20 @@ export class Feeder {
     this.#searches.add(search);
     void feed.stepping.then(goOn, retryLater).finally(() => this.#searches.delete(search));
     return feed.stepping;
+  }
+
+  /**
+   * Wakes a feed's waiting calls after a step has found a topic. A call of another feed may have leased its tasks, but
+   * only this feed's calls clear the line and continue the search. One call usually does that. The others wake only if
+   * no further step begins.
+   */
+  async #wakeCallsOf(feed: Feed, found: string): Promise<void> {
+    const { env, scheduler } = this.#engine;
+    const { steps } = feed;
+    const usesFeed = (request: Request): boolean => isServedBy(request, feed);
+    if (!scheduler.waiters.wakeFirstFor(found, usesFeed)) return;
+    await pause(env, STALLED_MS);
+    if (feed.steps === steps) scheduler.waiters.wakeFor(found, usesFeed);
   }
 
   /** Returns the feeds of a request: one for each prefix, or with `order: 'priority'` one for each prefix and tier. */

@@ -66,6 +66,8 @@ export class Feed {
   servedAt = LONG_AGO;
   /** When a call last needed more topics, in monotonic time. */
   wantedAt = 0;
+  /** The number of steps that have begun. */
+  steps = 0;
   /** The number of steps in a row that have found no topic. */
   emptySteps = 0;
   /** Settles when the running step has ended. Null: no step is running. */
@@ -167,6 +169,7 @@ export class Feed {
    * @param topics the number of topics to load. The feed doubles it for each empty step
    */
   async step(topics: number): Promise<void> {
+    this.steps++;
     const shards = [...this.#engine.shards.served].filter((shard) => !this.isCompleteIn(shard));
     const limit = Math.ceil(Math.min(KNOBS.indexPageTopics, topics * 2 ** this.emptySteps) / shards.length);
     this.#newcomerRoom = Math.ceil(topics * NEWCOMER_SHARE);
@@ -225,12 +228,14 @@ export class Feed {
   }
 
   #addNewcomers(): void {
-    const { store, shards, scheduler } = this.#engine;
+    const { state, store, shards, scheduler } = this.#engine;
     for (const name of this.newcomers.take(this.#newcomerRoom)) {
       const shard = shardOf(name, store.shards);
       if (this.line.has(name) || !shards.served.has(shard)) continue;
       this.line.set(name, { shard, startedAt: null, turns: 0 });
-      scheduler.waiters.wakeFor(name);
+      const topic = state.topics.get(name);
+      if (topic === undefined) scheduler.waiters.wakeFor(name);
+      else if (scheduler.waiters.size > 0) scheduler.offer(topic);
     }
     this.#newcomerRoom = 0;
   }

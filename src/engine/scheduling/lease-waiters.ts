@@ -140,6 +140,18 @@ export class LeaseWaiters {
       if (isAffected(waiter.request)) this.#wake(waiter, this.#woken.get(waiter) ?? null);
   }
 
+  /** Like `wakeFor`, but wakes only the first waiter. @returns whether there are more */
+  wakeFirstFor(topic: string, isAffected: (request: CheckedLease) => boolean): boolean {
+    let hasWoken = false;
+    for (const waiter of this.of(topic)) {
+      if (!isAffected(waiter.request)) continue;
+      if (hasWoken) return true;
+      this.#wake(waiter, this.#woken.get(waiter) ?? null);
+      hasWoken = true;
+    }
+    return false;
+  }
+
   /** Removes all waiters. Waiters that are added later are removed at once. */
   stop(): void {
     this.isStopped = true;
