@@ -1,6 +1,7 @@
 /** The rounds of the feeder reach each parked topic (Q8), and keep workers busy. */
 import { expect, test, vi } from 'vitest';
 import { pause } from '../../src/core/runtime.ts';
+import { LeaseWaiters } from '../../src/engine/scheduling/lease-waiters.ts';
 import { setKnobs } from '../simulation/world/knobs.ts';
 import { ackAll } from '../support/queue.ts';
 import { fill, MINUTE, NO_ROOM, namesOf, restart, work } from './support/parking.ts';
@@ -172,7 +173,8 @@ test("a peer's report shows a high tier whose topics the round skips (Q7)", asyn
   expect(reads.mock.calls.length).toBeLessThan(10);
 });
 
-test('the search of a waiting call goes on after a call of another feed has leased the found task', async () => {
+/** Starts a server on which the parked topics `p/b` and `p/d` lie between blocked ones. */
+async function amongBlockedTopics() {
   setKnobs({ indexPageTopics: 4 });
   const server = await started();
   for (const prefix of ['a/', 'p/a/', 'p/c/']) {
@@ -184,10 +186,30 @@ test('the search of a waiting call goes on after a call of another feed has leas
   const queue = await restart(server, { topicBytes: 280_000, soon: setImmediate });
   // With its task in the cache, the first woken call leases `p/b` at once.
   await queue.task('p/b', id!);
+  return server;
+}
+
+test('the search of a waiting call goes on after a call of another feed has leased the found task', async () => {
+  const { server, queue } = await amongBlockedTopics();
   const calls = [{ priorities: [5] }, { topics: ['p/*'] }].map((one) => queue.lease({ ...one, waitMs: MINUTE }));
   for (let turn = 0; turn < 500; turn++) await server.settle();
   expect(queue.status().leased).toBe(2);
   expect(await Promise.all(calls)).toMatchObject([[{ topic: 'p/b' }], [{ topic: 'p/d' }]]);
+});
+
+test('a search goes on for the other waiting calls if the call that it has woken leaves', async () => {
+  const { server, queue } = await amongBlockedTopics();
+  const callers = Array.from({ length: 10 }, () => new AbortController());
+  const { wakeFirstFor } = LeaseWaiters.prototype;
+  vi.spyOn(LeaseWaiters.prototype, 'wakeFirstFor').mockImplementation(function (this: LeaseWaiters, ...args) {
+    const hasMore = wakeFirstFor.apply(this, args);
+    if (hasMore) callers.shift()!.abort();
+    return hasMore;
+  });
+  void queue.lease({ priorities: [5], waitMs: MINUTE });
+  for (const { signal } of callers) void queue.lease({ topics: ['p/*'], waitMs: MINUTE, signal });
+  for (let turn = 0; turn < 500; turn++) await server.pass(2);
+  expect(queue.status().leased).toBe(2);
 });
 
 test("a peer's wait continues the search if the topics in the line have run empty", async () => {
@@ -203,4 +225,19 @@ test("a peer's wait continues the search if the topics in the line have run empt
   for (let turn = 0; turn < 20; turn++) await server.pass(10);
   expect(queue.status().ready).toBe(1);
   expect(onReady).toHaveBeenCalledWith(expect.arrayContaining([1]));
+});
+
+test('a woken call whose read hangs does not keep other calls from the cached tasks of its topic', async () => {
+  const server = await started();
+  await server.queue.configure('t', { maxInFlight: 1, paused: true });
+  await fill(server.queue, ['t'], 1, { priority: 9 });
+  const queue = await server.restart();
+  await fill(queue, ['t'], 1, { priority: 1 });
+  const [, second] = [9, 1].map((priority) => queue.lease({ priorities: [priority], waitMs: MINUTE }));
+  await server.settle();
+  server.store.holdRanges();
+  await queue.configure('t', { paused: false });
+  await server.pass(500);
+  expect(queue.status().leased).toBe(1);
+  expect(await second).toMatchObject([{ priority: 1 }]);
 });
