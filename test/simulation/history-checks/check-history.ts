@@ -7,7 +7,7 @@ import type { History } from '../history.ts';
 import { attemptsCount, drainedIsDrained, finalCounts, neverEarly } from './accounting.ts';
 import { cursorsGrow } from './cursors.ts';
 import { oneTaskPerMessageId } from './dedup.ts';
-import { Facts } from './facts.ts';
+import { Facts, name } from './facts.ts';
 import { highestFirst, matchesRequest, noMissedTasks, noStarvation } from './fairness.ts';
 import { fenced, lostForGood, oneLease } from './fence.ts';
 import { limitsEnd, limitsHold } from './limits.ts';
@@ -38,6 +38,12 @@ const RULES: readonly ((facts: Facts) => readonly string[])[] = [
 ];
 
 export function checkHistory(history: History): readonly string[] {
+  // The rules need the settings of each delivered task's topic.
+  for (const call of history.calls) {
+    if (call.kind !== 'lease' || call.answer?.kind !== 'ok') continue;
+    const stray = call.answer.value.find(({ topic }) => !history.settings.has(topic));
+    if (stray !== undefined) return [`Q1 nowhere: ${name(call)} got ${stray.id} of the unknown topic ${stray.topic}`];
+  }
   const facts = new Facts(history);
   return RULES.flatMap((rule) => rule(facts));
 }
