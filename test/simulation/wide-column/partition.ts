@@ -30,11 +30,14 @@ export interface Tombstone extends Pick<Cell, 'time' | 'writtenAt'> {
 export const isLive = ({ value, expiresAt }: Cell, now: number): boolean => value !== null && expiresAt > now;
 
 export const compareValues = (a: Value, b: Value): number =>
-  a === b
-    ? 0
-    : typeof a === 'string'
-      ? Buffer.compare(Buffer.from(a), Buffer.from(b as string))
-      : Number(a) - Number(b);
+  a === b ? 0 : typeof a === 'string' ? compareTexts(a, b as string) : Number(a) - Number(b);
+
+/** Compares by code points. That is the order of the UTF-8 bytes, and needs no buffers. */
+function compareTexts(a: string, b: string): number {
+  let index = 0;
+  while (index < a.length && a.codePointAt(index) === b.codePointAt(index)) index++;
+  return Math.sign((a.codePointAt(index) ?? -1) - (b.codePointAt(index) ?? -1));
+}
 
 /** Compares two keys by as many columns as the shorter one has. */
 export function compareKeys(a: Key, b: Key): number {
