@@ -6,6 +6,7 @@ import { optionalInteger } from '../core/numbers.ts';
 import type { TlsSource } from '../core/tls.ts';
 import type { Duration } from '../core/units.ts';
 import { fromWire } from '../core/wire.ts';
+import { LONGEST_TIMER_MS } from './abort.ts';
 import { type Backend, clientBackends } from './backend.ts';
 import { Connection } from './connection.ts';
 import type { ClientContext, ErrorContext } from './context.ts';
@@ -66,7 +67,6 @@ export interface ClientOptions<T = AnyTopics> {
 }
 
 const DEFAULT_URL = 'http://127.0.0.1:8080';
-const LONGEST_MS = 2 ** 31 - 1;
 const RESULT_WAIT_MS = 20_000;
 /** The most connections for calls that wait, such as `result()`. It is 1/16 of a server's default limit. */
 const RESULT_CONNECTIONS = 64;
@@ -131,8 +131,9 @@ export class Client<T extends Topics<T> = AnyTopics> extends ClientBase implemen
     super((name, args) => this.#operations.call(name, args));
     const options = withoutUnits<ClientOptions<T>>(given);
     checkFields(options, '', "a client's options", OPTIONS, '{"retryMs": 60000}');
-    const requestTimeoutMs = optionalInteger(options.requestTimeoutMs, '/requestTimeoutMs', 1, LONGEST_MS) ?? 10_000;
-    const retryMs = optionalInteger(options.retryMs, '/retryMs', 0, LONGEST_MS) ?? 60_000;
+    const requestTimeoutMs =
+      optionalInteger(options.requestTimeoutMs, '/requestTimeoutMs', 1, LONGEST_TIMER_MS) ?? 10_000;
+    const retryMs = optionalInteger(options.retryMs, '/retryMs', 0, LONGEST_TIMER_MS) ?? 60_000;
     const report = reporter(options.onError);
     const isRemote = typeof queue === 'string' || queue instanceof URL;
     const key = options.key === undefined ? undefined : checkKey(options.key, '/key');

@@ -20,7 +20,7 @@ import { invalid, QueueError, textOfError } from '../core/errors.ts';
 import { isFromKey } from '../core/message-keys.ts';
 import type { Duration } from '../core/units.ts';
 import { type SettleName, settling, tracer } from '../telemetry/spans.ts';
-import { untilAborted } from './abort.ts';
+import { LONGEST_TIMER_MS, untilAborted } from './abort.ts';
 import { AttemptEndedError } from './attempt-errors.ts';
 import type { ErrorContext } from './context.ts';
 import { handled, isLeaseLost, isRefusal, refusalOf } from './errors.ts';
@@ -38,7 +38,6 @@ export const ABORT_GRACE_MS = 1_000;
  * because the time-out starts with the lease.
  */
 const WAIT_FOR_START = { share: 0.25, ms: 100 } as const;
-const LONGEST_TIMER_MS = 2 ** 31 - 1;
 
 /** The parts of a subscriber that a delivery uses. */
 export interface DeliveryHost {

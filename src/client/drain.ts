@@ -11,7 +11,7 @@
 import { checkFields } from '../core/fields.ts';
 import { optionalInteger } from '../core/numbers.ts';
 import type { Duration } from '../core/units.ts';
-import { untilAborted } from './abort.ts';
+import { LONGEST_TIMER_MS, untilAborted } from './abort.ts';
 import type { ClientContext } from './context.ts';
 import { ABORT_GRACE_MS } from './delivery.ts';
 import { DrainTimeoutError } from './errors.ts';
@@ -75,7 +75,7 @@ export class Drain {
   /** Starts the drain, or brings its deadline forward. @throws QueueError `invalid-input` */
   start(options: DrainOptions): Promise<void> {
     checkFields(options, '', 'the options of drain()', OPTIONS, '{"timeoutMs": 25000}');
-    const timeoutMs = optionalInteger(withoutUnits<DrainOptions>(options).timeoutMs, '/timeoutMs', 0, 2 ** 31 - 1);
+    const timeoutMs = optionalInteger(withoutUnits<DrainOptions>(options).timeoutMs, '/timeoutMs', 0, LONGEST_TIMER_MS);
     if (timeoutMs !== null || this.#over === null) this.#setDeadline(timeoutMs ?? DEFAULT_TIMEOUT_MS);
     this.#over ??= DrainPromise.of(this.#run(), (scope, over) => this.#allBut(scope, over));
     return this.#over;

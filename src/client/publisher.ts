@@ -7,7 +7,7 @@ import { integer } from '../core/numbers.ts';
 import type { Duration } from '../core/units.ts';
 import { toWire } from '../core/wire.ts';
 import { awaiting, sending, tracer } from '../telemetry/spans.ts';
-import { ANSWER_MS, abortedBy } from './abort.ts';
+import { ANSWER_MS, abortedBy, LONGEST_TIMER_MS } from './abort.ts';
 import type { ClientContext } from './context.ts';
 import { Drainable, type Parent } from './drainable.ts';
 import { ClientClosedError, handled, ResultTimeoutError, TaskFailedError } from './errors.ts';
@@ -61,7 +61,6 @@ export interface TaskHandle<R = ResultOf<AnyTopics, string>> {
 
 const RESULT_OPTIONS: ReadonlySet<string> = new Set<keyof ResultOptions>(['timeoutMs', 'signal']);
 const OPTIONS: ReadonlySet<string> = new Set([...TASK_FIELDS].filter((field) => field !== 'payload'));
-const LONGEST_TIMEOUT_MS = 2 ** 31 - 1;
 
 /** Adds tasks to topics, and waits for their results. */
 export class Publisher<T = AnyTopics> extends Drainable {
@@ -190,7 +189,7 @@ export class Publisher<T = AnyTopics> extends Drainable {
   async #result(topic: string, id: string, options: ResultOptions = {}): Promise<TaskPayload> {
     checkFields(options, '', 'a wait for a result', RESULT_OPTIONS, '{"timeoutMs": 10000}');
     const { timeoutMs, signal } = withoutUnits<{ timeoutMs?: number; signal?: AbortSignal }>(options);
-    if (timeoutMs !== undefined) integer(timeoutMs, '/timeoutMs', 0, LONGEST_TIMEOUT_MS);
+    if (timeoutMs !== undefined) integer(timeoutMs, '/timeoutMs', 0, LONGEST_TIMER_MS);
     if (this.isClosed) throw new ClientClosedError();
     this.beginWork();
     const { controller, unlink } = abortedBy(this.interrupted, signal);
