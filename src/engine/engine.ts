@@ -48,25 +48,21 @@ import { CacheMiss } from './state/cache-miss.ts';
 import { ContentWriteAhead } from './state/content-write-ahead.ts';
 import { MAX_CACHE_BYTES, MemoryBudget, type MemoryLimits } from './state/memory-budget.ts';
 import { PendingReports } from './state/pending-reports.ts';
-import { DecisionTooLargeError, reserve } from './state/read-budget.ts';
+import { DecisionTooLargeError } from './state/read-budget.ts';
 import { Residents } from './state/residents.ts';
-import type { Pin } from './state/row-cache.ts';
 import { State } from './state/state.ts';
 import { withShrinking } from './state/steps.ts';
 import { partlyDone } from './store-errors.ts';
 import { timedStore } from './timed-store.ts';
 import { assertRoom, TopicsLoadingError, TopicsUnavailableError } from './unavailable-topics.ts';
 import { KeyedMutex } from './util/keyed-mutex.ts';
+import { WorkingSet } from './working-set.ts';
 
 /**
  * The maximum bytes of large rows that one decision may load. That is far more than a step (`KNOBS.stepBytes`) or the
  * largest row. If a bug reaches this limit, one call fails instead of the whole process.
  */
 const MAX_DECISION_BYTES = 128 * 1024 * 1024;
-/** How often a call may reload topics that lost their protection from eviction (`Pin.isBroken`) before it fails. */
-const MAX_BROKEN_PINS = 2;
-const DOES_NOT_FIT =
-  'The topics of this call do not stay in memory while they load; name fewer topics in one call, or try again in a moment';
 const FULL_OF_LEASES =
   'failed to load a topic: leases fill the memory. Add servers, or give this one a larger heap (NODE_OPTIONS=--max-old-space-size=MIB)';
 const DEFAULT_SPARE_TOPICS = 10_000;
@@ -255,10 +251,8 @@ export class Engine {
     pacer?: Pacer,
   ): Promise<A> {
     const { state, commits, loader } = this;
-    let pin: Pin | null = null;
-    let releaseMemory: (() => void) | null = null;
+    let workingSet: WorkingSet | undefined;
     let releaseContent: (() => void) | null = null;
-    let [reservedBytes, loadedBytes, brokenPins] = [0, 0, 0];
     let checkClock: (() => void) | undefined;
     try {
       for (let loads = 1; ; loads++) {
@@ -275,7 +269,7 @@ export class Engine {
         });
         pacer?.onRun(answer instanceof CacheMiss ? 0 : writtenBytes);
         if (!(answer instanceof CacheMiss)) {
-          pin?.end();
+          workingSet?.unpin();
           releaseContent = this.writeAhead.end(decide);
           writtenBytes += commits.isRemote ? contentReserve(state) : trimBytes(state, this.store.trimRows);
           if (needsCommit(answer) || !commits.isRemote) await commits.join(writtenBytes);
@@ -286,49 +280,22 @@ export class Engine {
         }
         this.#checkRoomForTopics(answer);
         if (commits.isRemote) checkClock ??= watchForJump(this.env);
-        const hasLostTopics = pin?.isBroken && answer.requests.filter((request) => 'topic' in request).length > 1;
-        if (hasLostTopics && ++brokenPins > MAX_BROKEN_PINS) throw new QueueError('busy', DOES_NOT_FIT);
-        const requests = loader.nextRequests(answer.requests);
-        // Releases the reserved memory before a long wait: for a write of large content, or for a slow load. Other
-        // calls may need the memory meanwhile, including the call whose write this call waits for.
-        if (requests.some((request) => 'written' in request || loader.awaitsSlowLoad(request))) {
-          releaseMemory?.();
-          releaseMemory = null;
-          reservedBytes = 0;
-        }
-        const missingBytes = loader.largeBytesOf(requests);
-        if (missingBytes > 0 && loadedBytes >= maxBytes)
-          throw new DecisionTooLargeError(`a decision needs more than ${maxBytes} bytes of large rows`);
-        const rowBytes = missingBytes === 0 ? 0 : Math.min(maxBytes, loadedBytes + missingBytes);
-        const neededBytes = rowBytes + loader.topicBytesOf(requests);
-        if (neededBytes >= KNOBS.leastReservedBytes && neededBytes > reservedBytes) {
-          // Releases the pin and the reservation before waiting for more memory. Holding the reservation could deadlock
-          // two calls. Holding the pin would stop eviction meanwhile.
-          pin?.end();
-          releaseMemory?.();
-          [pin, releaseMemory] = [null, null];
-          // At least doubles the reservation, so that a call waits for memory only a few times.
-          [reservedBytes, loadedBytes] = [Math.max(neededBytes, 2 * reservedBytes), 0];
-          releaseMemory = await reserve(loader.budget.rows, answer.topic, reservedBytes);
-          pin = state.residents.cache.pin();
-        } else {
-          if (pin === null || pin.isBroken) pin = state.residents.cache.pin();
-          loadedBytes += await loader.load(requests, maxBytes - loadedBytes);
-        }
+        workingSet ??= new WorkingSet(loader, state.residents.cache, maxBytes);
+        await workingSet.load(answer);
         // Yields after many loads. SQLite answers synchronously, so a long chain of reads would block the event loop.
         if (loads > KNOBS.usualLoads) await this.env.yieldToEventLoop?.();
-        if (pacer !== undefined) await pacer.beforeRerun(releaseMemory !== null);
+        if (pacer !== undefined) await pacer.beforeRerun(workingSet.hasReservation);
         checkClock?.();
       }
     } catch (error) {
       if (revealsState(error, commits.isRemote)) await commits.join();
       // Starts a commit, because eviction runs only after commits. Otherwise the rows that failing calls load would
       // fill the heap.
-      else if (pin !== null) void commits.join();
+      else if (workingSet !== undefined) void commits.join();
       throw error;
     } finally {
-      pin?.end();
-      releaseMemory?.();
+      workingSet?.unpin();
+      workingSet?.release();
       releaseContent ??= this.writeAhead.end(decide);
       releaseContent?.();
     }

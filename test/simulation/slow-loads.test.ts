@@ -1,6 +1,9 @@
 /** Services skip a topic whose load is slow. They must not skip it for ever, although each load ends with its eviction. */
 import { expect, test, vi } from 'vitest';
 import type { Queue } from '../../src/api/queue.ts';
+import type { Knobs } from '../../src/core/knobs.ts';
+import { Engine } from '../../src/engine/engine.ts';
+import { withReserved } from '../../src/engine/state/read-budget.ts';
 import { Residents } from '../../src/engine/state/residents.ts';
 import { fill, MINUTE, namesOf, work } from '../engine/support/parking.ts';
 import { releaseAll } from '../support/queue.ts';
@@ -9,8 +12,11 @@ import type { EventLoop } from './world/event-loop.ts';
 import { setKnobs } from './world/knobs.ts';
 
 /** Runs a story on a server without room for topics. The topic `slow` has 100 open tasks, and each takes a read. */
-function withSlowTopic<T>(story: (queue: Queue, loop: EventLoop) => Promise<T>): Promise<T> {
-  setKnobs({ readAheadTasks: 1, slowLoadMs: 1, admittedTopics: 0, indexPageTopics: 4 });
+function withSlowTopic<T>(
+  story: (queue: Queue, loop: EventLoop) => Promise<T>,
+  knobs: Partial<Knobs> = {},
+): Promise<T> {
+  setKnobs({ readAheadTasks: 1, slowLoadMs: 1, admittedTopics: 0, indexPageTopics: 4, ...knobs });
   const budgets = { cacheBytes: 0, spareTopics: 0 };
   return inCluster({ servers: 1, shards: 2, topicBytes: 0, budgets, timeScale: 1_000 }, async ({ queue, loop }) => {
     await fill(queue, ['slow'], 100);
@@ -48,3 +54,18 @@ test('a topic stays available if a hand-over of another shard discards its slow 
     residents.handOver(() => false, 1).next();
     expect(await leasing).toHaveLength(1);
   }));
+
+test('a call that waits for memory between a slow load and a read of large rows does not livelock', async () => {
+  const execute = vi.spyOn(Engine.prototype, 'execute');
+  const knobs = { largeRowBytes: 0, leastReservedBytes: 1, readPoolBytes: 1 };
+  const isAnswered = await withSlowTopic(async (queue, loop) => {
+    const { loader, commits } = execute.mock.contexts.at(-1) as Engine;
+    // Other tenants keep the read budget busy, and their commits trigger evictions.
+    const useMemory = async (tenant: string): Promise<never> => {
+      for (;;) await withReserved(loader.budget.rows, tenant, 1, () => loop.sleep(20).then(() => commits.join()));
+    };
+    for (const tenant of namesOf('tenant', 4)) void useMemory(tenant);
+    return loop.within(10_000, queue.lease({ topics: ['slow'] }));
+  }, knobs);
+  expect(isAnswered).toBe(true);
+});

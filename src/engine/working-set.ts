@@ -1,0 +1,109 @@
+/**
+ * The working set of a call is the rows that it has loaded for its decision. A pin keeps them in the cache, and large
+ * rows also need a reservation in the read budget (Q10).
+ *
+ * A call that waits for memory gives up its pin, so it may have to load its rows again. It still finishes, because each
+ * such wait at least doubles its reservation.
+ */
+import { QueueError } from '../core/errors.ts';
+import { KNOBS } from '../core/knobs.ts';
+import type { Loader } from './loader.ts';
+import type { CacheMiss, LoadRequest } from './state/cache-miss.ts';
+import { DecisionTooLargeError } from './state/read-budget.ts';
+import type { Pin, RowCache } from './state/row-cache.ts';
+
+/** How often a call may reload topics that lost their protection from eviction (`Pin.isBroken`) before it fails. */
+const MAX_BROKEN_PINS = 2;
+const DOES_NOT_FIT =
+  'The topics of this call do not stay in memory while they load; name fewer topics in one call, or try again in a moment';
+
+export class WorkingSet {
+  readonly #loader: Loader;
+  readonly #cache: RowCache;
+  readonly #maxBytes: number;
+  #pin: Pin | null = null;
+  #brokenPins = 0;
+  #reservedBytes = 0;
+  /** The bytes of large rows that were loaded since the last wait for memory. */
+  #loadedBytes = 0;
+  #hasLoadedSlowly = false;
+  /** Whether the call has given up its pin after a slow load, so that the topic may need another one. */
+  #mayRepeatSlowLoad = false;
+
+  /** @param maxBytes the maximum bytes of large rows to load */
+  constructor(loader: Loader, cache: RowCache, maxBytes: number) {
+    this.#loader = loader;
+    this.#cache = cache;
+    this.#maxBytes = maxBytes;
+  }
+
+  get hasReservation(): boolean {
+    return this.#reservedBytes > 0;
+  }
+
+  /**
+   * Loads some rows of a cache miss, or waits for the memory that they need. The caller then runs its decision again.
+   * @throws DecisionTooLargeError, QueueError `busy`, and the errors of `Loader.load`
+   */
+  async load(miss: CacheMiss): Promise<void> {
+    const hasLostTopics = this.#pin?.isBroken && miss.requests.filter((request) => 'topic' in request).length > 1;
+    if (hasLostTopics && ++this.#brokenPins > MAX_BROKEN_PINS) throw new QueueError('busy', DOES_NOT_FIT);
+    const requests = this.#loader.nextRequests(miss.requests);
+    this.#releaseBeforeLongWait(requests);
+    const turn = this.#reserve(miss.topic, this.#bytesNeededFor(requests));
+    if (turn !== null) return this.#waitForMemory(turn);
+    if (this.#pin === null || this.#pin.isBroken) this.#pin = this.#cache.pin();
+    this.#loadedBytes += await this.#loader.load(requests, this.#maxBytes - this.#loadedBytes);
+  }
+
+  /** Lets the cache evict the rows. */
+  unpin(): void {
+    this.#pin?.end();
+  }
+
+  /** Returns the reservation to the read budget. */
+  release(): void {
+    this.#loader.budget.rows.release(this.#reservedBytes);
+    this.#reservedBytes = 0;
+  }
+
+  /**
+   * Frees the reservation for other calls during a slow load, or a write of large content. The writing call may need it.
+   *
+   * A repeated slow load keeps the reservation. Otherwise the call could livelock: it would lose the topic while it waits
+   * for memory, and lose the memory while it waits for the topic.
+   */
+  #releaseBeforeLongWait(requests: readonly LoadRequest[]): void {
+    const isSlow = requests.some((request) => this.#loader.awaitsSlowLoad(request));
+    if ((isSlow && !this.#mayRepeatSlowLoad) || requests.some((request) => 'written' in request)) this.release();
+    this.#hasLoadedSlowly ||= isSlow;
+  }
+
+  /** @throws DecisionTooLargeError */
+  #bytesNeededFor(requests: readonly LoadRequest[]): number {
+    const missingBytes = this.#loader.largeBytesOf(requests);
+    if (missingBytes > 0 && this.#loadedBytes >= this.#maxBytes)
+      throw new DecisionTooLargeError(`a decision needs more than ${this.#maxBytes} bytes of large rows`);
+    const rowBytes = missingBytes === 0 ? 0 : Math.min(this.#maxBytes, this.#loadedBytes + missingBytes);
+    return rowBytes + this.#loader.topicBytesOf(requests);
+  }
+
+  /** Grows the reservation to at least `bytes`. @returns a promise if the call must wait for that memory */
+  #reserve(topic: string, bytes: number): Promise<void> | null {
+    if (bytes < KNOBS.leastReservedBytes || bytes <= this.#reservedBytes) return null;
+    const grown = Math.max(bytes, 2 * this.#reservedBytes);
+    // Releases first. Two calls that each hold a part of the budget while they wait for more could deadlock.
+    this.release();
+    this.#reservedBytes = grown;
+    return this.#loader.budget.rows.reserve(topic, grown);
+  }
+
+  /** Waits without a pin, because a pin would stop the eviction of the rows that other calls load meanwhile. */
+  async #waitForMemory(turn: Promise<void>): Promise<void> {
+    this.unpin();
+    this.#loadedBytes = 0;
+    this.#mayRepeatSlowLoad = this.#hasLoadedSlowly;
+    await turn;
+    this.#pin = this.#cache.pin();
+  }
+}
