@@ -2,6 +2,7 @@
 import Database from 'better-sqlite3';
 import { expect, onTestFinished, vi } from 'vitest';
 import { LeaseWaiters } from '../../src/engine/scheduling/lease-waiters.ts';
+import { RunningPurges } from '../../src/engine/scheduling/running-purges.ts';
 import { KeyedJob } from '../../src/engine/services/keyed-job.ts';
 import { deferred } from '../../src/engine/util/deferred.ts';
 import { openQueue } from '../../src/open.ts';
@@ -98,6 +99,34 @@ test('a committed purge finishes, although the store refuses its next commit', a
   await purged;
   await server.pass(1_000);
   expect((await queue.topic('a')).counts).toEqual({ ready: 0, delayed: 0, leased: 0, dead: 0 });
+});
+
+test.each([
+  ['ready', 'keep'],
+  ['leased', 'keep'],
+  ['leased', 'again'],
+  ['leased', 'replace'],
+] as const)('a %s task of an interrupted purge does not swallow a new task with `%s`', async (state, onDuplicate) => {
+  const { server, queue } = await started();
+  await queue.configure('a', { dedupWindowMs: 0 });
+  await queue.enqueue('a', { payload: 'old', messageId: 'm' });
+  if (state === 'leased') await queue.lease();
+  const interrupt = vi.spyOn(RunningPurges.prototype, 'inTurn').mockRejectedValue(new StoreUnavailableError('down'));
+  await queue.purge('a');
+  await queue.enqueue('a', { payload: 'new', messageId: 'm', onDuplicate });
+  interrupt.mockRestore();
+  await server.pass(5_000);
+  expect(await queue.lease({ max: 2 })).toMatchObject([{ payload: 'new' }]);
+});
+
+test('an expired task does not swallow a new task before the expirer has run', async () => {
+  let now = 1_700_000_000_000;
+  const { queue } = await started({ now: () => now });
+  await queue.configure('a', { dedupWindowMs: 0 });
+  await queue.enqueue('a', { payload: 'old', messageId: 'm', ttlMs: 100 });
+  now += 100;
+  await queue.enqueue('a', { payload: 'new', messageId: 'm' });
+  expect(await queue.lease({ max: 2 })).toMatchObject([{ payload: 'new' }]);
 });
 
 test('counts exclude the tasks of an interrupted purge, also after a restart', async ({ server }) => {

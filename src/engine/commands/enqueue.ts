@@ -7,7 +7,7 @@ import { copyInput } from '../../api/copy-input.ts';
 import { refusal } from '../../api/enqueue-parts.ts';
 import type { EnqueueOptions, EnqueueResult, TaskInput } from '../../api/queue.ts';
 import { type CheckedTask, checkCount, checkTask } from '../../api/validate.ts';
-import { ENQUEUE_TASKS, FIRING_WINDOW_MS } from '../../core/bounds.ts';
+import { ENQUEUE_TASKS, FIRING_WINDOW_MS, TIERS } from '../../core/bounds.ts';
 import { invalid, QueueError } from '../../core/errors.ts';
 import { checkFields } from '../../core/fields.ts';
 import { KNOBS } from '../../core/knobs.ts';
@@ -23,7 +23,7 @@ import type { Engine } from '../engine.ts';
 import { forAll } from '../state/cache-miss.ts';
 import { storeContent } from '../state/task-content.ts';
 import { idWithMessage, placeOf, taskIdOf } from '../state/task-id.ts';
-import { changed, taskBytes } from '../state/task-row.ts';
+import { changed, isSettled, taskBytes } from '../state/task-row.ts';
 import type { Topic } from '../state/topic.ts';
 import {
   end,
@@ -279,16 +279,23 @@ function messageRow({ state }: Engine, topic: Topic, messageId: string, { onDupl
     endHold(state, messageId, row, now);
     row = state.get('message', key);
   }
-  if (row?.settledAt !== null || onDuplicate === 'keep') return row;
-  // The earlier task may be expired or purged, although its row is still ready. Ends it now, so that `again`, `replace`
-  // and `debounce` do not treat it as waiting.
+  // `keep` reads the earlier task only if it must, because a crawler sends mostly duplicates.
+  if (row?.settledAt !== null || (onDuplicate === 'keep' && !mayHaveStaleTasks(topic, now))) return row;
+  // The earlier task may be expired or purged, although its row has not ended yet. Ends it now. Otherwise the new task
+  // would be dropped as the duplicate of a task that will never run.
   const task = resolvePointer(state, topic, row.key, row.uid);
-  if (task?.status !== 'ready') return row;
-  const shown = stateOf(topic, task, now);
-  if (shown === 'expired') expire(state, task, now);
-  else if (shown === 'cancelled') end(state, task, 'cancelled', { reason: 'purged' }, now);
+  if (task === null || isSettled(task)) return row;
+  if (task.era < topic.era) end(state, task, 'cancelled', { reason: 'purged', leaseId: null }, now);
+  else if (stateOf(topic, task, now) === 'expired') expire(state, task, now);
   return state.get('message', key);
 }
+
+/** Whether the purge finisher or the task expirer still has tasks of the topic to end. */
+const mayHaveStaleTasks = ({ row, logs }: Topic, now: number): boolean =>
+  row?.purging === 1 ||
+  logs.some(
+    (log) => log.tier < TIERS && (log.wakeAt ?? Number.POSITIVE_INFINITY) <= now && log.scanCursor < log.nextId,
+  );
 
 /** Before a new task takes over a message id, makes the earlier task findable by its uid. */
 function keepFindable({ state }: Engine, topic: Topic, message: MessageRow, now: number): void {
