@@ -350,6 +350,15 @@ describe('Q6: message ids', () => {
     expect(story.broken()).toEqual(['Q6']);
   });
 
+  test.each([
+    [{ onDuplicate: 'replace', ttlMs: 5 }, []],
+    [{ onDuplicate: 'replace' }, ['Q6']],
+    [{ onDuplicate: 'keep', ttlMs: 5 }, ['Q6']],
+  ] as const)('two at once, after an unanswered enqueue with %o', (input, broken) => {
+    const story = enqueued({ messageId: 'm' }).enqueue(10, 3, { kind: 'lost' }, { messageId: 'm', ...input });
+    expect(story.put(100, 2, { messageId: 'm', onDuplicate: 'again' }).broken()).toEqual(broken);
+  });
+
   test('two at once, unless a lost delivery may have settled the first', () => {
     const story = (leaseTookMs: number): HistoryBuilder => {
       const told = enqueued({ messageId: 'm' }).put(100, 2, { messageId: 'm', onDuplicate: 'again' });

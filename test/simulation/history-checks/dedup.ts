@@ -1,6 +1,14 @@
 /** Q6: a topic has at most one task for a message id, until the dedup window after its settlement has passed. */
 import type { Call } from '../history.ts';
-import { type EnqueueAttempt, type Facts, mayBeRepeated, name, type TaskFacts, tokenOf } from './facts.ts';
+import {
+  type EnqueueAttempt,
+  type Facts,
+  mayBeRepeated,
+  name,
+  type TaskFacts,
+  tokenOf,
+  unansweredWrites,
+} from './facts.ts';
 import { certainlyLeasedAt } from './limits.ts';
 
 /** A lease call that outlasts its `waitMs` by this much has probably waited for another server. */
@@ -98,7 +106,7 @@ function firstCauseAt(facts: Facts, task: TaskFacts): number {
   for (const call of facts.calls('purge')) if (call.args.topic === task.topic) times.push(call.began.at);
   // An unanswered enqueue has no task id, so find it by the token in the delivered payload.
   const delivered = task.deliveries.flatMap(({ task: { payload } }) => facts.byToken.get(tokenOf(payload) ?? -1) ?? []);
-  for (const { sent, call } of [...task.attempts, ...delivered]) {
+  for (const { sent, call } of [...task.attempts, ...delivered, ...unansweredWrites(facts, task)]) {
     if (sent.input.ttlMs !== undefined) times.push(call.began.at);
   }
   for (const delivery of task.deliveries) {

@@ -277,6 +277,15 @@ export const mayHaveEnded = (
 export const replaces = ({ input }: SentTask): boolean =>
   input.onDuplicate === 'replace' || input.onDuplicate === 'debounce';
 
+/** The unanswered enqueues that may have created or replaced a task, and so set its time to live. */
+export function unansweredWrites(facts: Facts, task: TaskFacts): readonly EnqueueAttempt[] {
+  const isCreatedUnseen = task.attempts.every(({ outcome }) => outcome === 'known');
+  const messageId = task.attempts[0]?.messageId ?? undefined;
+  return facts.attempts
+    .filter((other) => other.outcome === 'doubtful' && other.topic === task.topic && other.messageId === messageId)
+    .filter(({ sent }) => isCreatedUnseen || replaces(sent));
+}
+
 /** Names a call in a violation message. */
 export const name = (call: { readonly kind: string; readonly n: number; readonly actor: string }): string =>
   `${call.kind} #${call.n} of ${call.actor}`;

@@ -12,6 +12,7 @@ import {
   replaces,
   type TaskFacts,
   tokenOf,
+  unansweredWrites,
 } from './facts.ts';
 
 const SETTLED = new Set(['done', 'dead', 'expired', 'cancelled']);
@@ -122,12 +123,6 @@ function unexplainedAbsence(facts: Facts, task: TaskFacts, clock: number): strin
   if (task.seen.some(({ info }) => info?.state === 'dead'))
     return 'it is listed as a dead letter, but not found by its id';
   const { retentionMs } = facts.settings(task.topic);
-  // Finds the unanswered enqueues that may have created or replaced this task, and so set its time to live.
-  const isCreatedUnseen = task.attempts.every(({ outcome }) => outcome === 'known');
-  const messageId = task.attempts[0]?.messageId ?? undefined;
-  const unanswered = facts.attempts
-    .filter((other) => other.outcome === 'doubtful' && other.topic === task.topic && other.messageId === messageId)
-    .filter(({ sent }) => isCreatedUnseen || replaces(sent));
   // Adds `momentErrorMs`, because the owner's clock can be that far ahead of `clock` after a clock jump. The owner then
   // ends the task's retention early.
   const retainedSince = clock + facts.history.momentErrorMs - retentionMs;
@@ -135,7 +130,7 @@ function unexplainedAbsence(facts: Facts, task: TaskFacts, clock: number): strin
     endings(task, 'ack').some(({ call }) => call.began.clock <= retainedSince) ||
     task.cancels.some(({ began }) => began.clock <= clock) ||
     facts.calls('purge').some(({ args, began }) => args.topic === task.topic && began.clock <= clock) ||
-    [...task.attempts, ...unanswered].some(
+    [...task.attempts, ...unansweredWrites(facts, task)].some(
       ({ sent, call }) => (sent.input.ttlMs ?? Number.POSITIVE_INFINITY) + call.began.clock <= clock,
     );
   return settled ? null : 'it is missing, although its retention cannot have passed';
