@@ -5,7 +5,7 @@
  * The simulator picks small values for each seed, as FoundationDB's does. So a simulation with 20 rows reaches code
  * that normally needs 10,000. Read a knob where you use it, and never copy it into a constant.
  */
-import { ANSWER_BYTES, SEGMENT_SIZE } from './bounds.ts';
+import { ANSWER_BYTES, RECORD_RUNS_MS, SEGMENT_SIZE } from './bounds.ts';
 
 const KIB = 1024;
 const MIB = 1024 * KIB;
@@ -137,6 +137,10 @@ export const KNOBS = {
    * and commits of callers queue behind these reads. After a failover, many callers return at just that moment.
    */
   backgroundTopics: 8,
+  /** How long the other waiting lease calls stay asleep, while one woken call reads rows or continues a search. */
+  wokenCallMs: 200,
+  /** The delay between telling a peer about a topic's tasks and offering the remaining ones to other calls. */
+  peerOfferMs: 50,
   /** The minimum time between two writes of the timer reader's position in a shard. */
   timerPositionMs: 5_000,
   /** The page size of the timer reader while it is not behind. Most reads find only a few due timers. */
@@ -146,6 +150,8 @@ export const KNOBS = {
    * loading more would fill the memory.
    */
   serviceBacklog: 1_000,
+  /** The timer look-ahead starts when the timer reader lags by more than this. Once caught up, it sleeps this long. */
+  lookaheadMs: 250,
   /** The page size of the timer look-ahead, and the size of its sample of due timers. */
   lookaheadRows: 1_000,
   /** The number of pages that one step of the timer look-ahead reads in each shard, before it loads topics. */
@@ -166,6 +172,10 @@ export const KNOBS = {
   walkedTopics: 16,
   /** How long the prefix cleaner waits before it frees the row of a prefix that has no settings left. */
   emptyPrefixMs: 60_000,
+  /** The period at which a server reads the settings of prefixes, in case it has missed a change. */
+  prefixRefreshMs: 2_000,
+  /** The period of the run recorder. */
+  runRecorderMs: RECORD_RUNS_MS,
   /** The number of schedules in one read. Each row has a payload, so a read takes up to 4 MiB. */
   schedulePageRows: 16,
   /** The page size of `scanPages`, which reads a whole table. */

@@ -27,8 +27,6 @@ import { Feed } from './prefix-feed.ts';
 
 /** The delay before waiting calls try again after a failed read. */
 const RETRY_MS = 500;
-/** How long one woken call has to continue a feed's search, before all waiting calls of the feed are woken. */
-const STALLED_MS = 200;
 
 /** How long a feed keeps searching after the last call that needed it, so that the caller's next call finds a topic. */
 const KEEP_READING_MS = 500;
@@ -388,7 +386,7 @@ export class Feeder {
     const { steps } = feed;
     const usesFeed = (request: Request): boolean => isServedBy(request, feed);
     if (!scheduler.waiters.wakeFirstFor(found, usesFeed)) return;
-    await pause(env, STALLED_MS);
+    await pause(env, KNOBS.wokenCallMs);
     if (feed.steps === steps) scheduler.waiters.wakeFor(found, usesFeed);
   }
 

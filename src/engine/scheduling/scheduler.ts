@@ -8,6 +8,7 @@
 import { type Environment, within } from '../../api/environment.ts';
 import { RecentWorkers } from '../../api/recent-workers.ts';
 import { DUE_TICK_MS } from '../../core/bounds.ts';
+import { KNOBS } from '../../core/knobs.ts';
 import { DELAYED_TIER, type KeyOf, type TaskRow } from '../../storage/tables.ts';
 import type { Topic } from '../state/topic.ts';
 import { LeaseWaiters } from './lease-waiters.ts';
@@ -66,12 +67,6 @@ export interface Listeners {
   damaged(topic: Topic): void;
 }
 
-/** The delay between telling a peer about a topic's tasks and offering the remaining ones to other calls. */
-const PEER_OFFER_MS = 50;
-
-/** How long other calls stay asleep while a woken call reads rows. That call may be stuck at another, slow topic. */
-const UNDECIDED_MS = 200;
-
 /** The mean time for which leases skip a topic whose rows were unavailable. */
 const BACKOFF_MS = 1_000;
 
@@ -123,17 +118,17 @@ export class Scheduler {
       if (topic.group !== null && (topic.readyTrees !== 0 || topic.isParked)) this.offer(topic);
     };
     const toldPeer = ({ name }: Topic): void => {
-      env.timer(PEER_OFFER_MS, () => {
+      env.timer(KNOBS.peerOfferMs, () => {
         // Undefined if the topic was evicted meanwhile. `Feeder.onEvicted` has then woken the waiting calls.
         const topic = topics.get(name);
         // Offers the topic twice, to wake two more waiting servers. Each of them triggers `toldPeer` again, so the
-        // number of woken servers doubles every `PEER_OFFER_MS`.
+        // number of woken servers doubles every `KNOBS.peerOfferMs`.
         if (topic !== undefined) [topic, topic].forEach(offerAgain);
       });
     };
     // Offers the topic only after the call has decided. Otherwise each waiting call would wake, and miss the same row.
     const undecided = async (topic: Topic, hasLeased: Promise<boolean>): Promise<void> => {
-      if (await within(env, UNDECIDED_MS, hasLeased, false)) offerAgain(topic);
+      if (await within(env, KNOBS.wokenCallMs, hasLeased, false)) offerAgain(topic);
       // Wakes all calls once. With `offerAgain`, calls that cannot use the topic could wake each other for ever.
       else if (topic.isServed && this.isLeasable(topic, null)) this.waiters.wakeFor(topic.name);
     };

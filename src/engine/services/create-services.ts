@@ -1,6 +1,5 @@
 /** The list of the engine's services, each with its budget. A server runs them for the shards that it owns. */
 
-import { RECORD_RUNS_MS } from '../../core/bounds.ts';
 import { QueueError } from '../../core/errors.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { fire, setScheduleTimers } from '../commands/cron-schedules.ts';
@@ -35,8 +34,6 @@ import { expireTasks } from './task-expirer.ts';
 const ISOLATED_SHARE = 1 / 2;
 const ISOLATED_ERRORS: readonly string[] = ['store-unavailable', 'not-owner'];
 const BACKLOG_PAUSE_MS = 10;
-/** `TimerLookahead` starts when the timer reader lags by more than this. Once caught up, it also sleeps this long. */
-const LOOKAHEAD_MS = 250;
 
 export type Services = ReturnType<typeof createServices>;
 
@@ -83,13 +80,13 @@ export function createServices(context: ServiceContext) {
   const isBusy = (topic: string): boolean =>
     loader.slowLoads.isRunning(topic) || Object.values(ofTopics).some((job) => job.has(topic));
   const lookahead = new TimerLookahead(engine, isBusy);
-  const stepOrPause = async () => (await run(() => lookahead.step())) || context.sleep(LOOKAHEAD_MS);
+  const stepOrPause = async () => (await run(() => lookahead.step())) || context.sleep(KNOBS.lookaheadMs);
   const timerLookahead = new KeyedJob(
     { action: 'read ahead of the timers', concurrency: 1, step: stepOrPause },
     env,
     warn,
   );
-  const lookAheadIfLate = (): void => timerLookahead.add(engine.timerReader.lagMs > LOOKAHEAD_MS ? ['all'] : []);
+  const lookAheadIfLate = (): void => timerLookahead.add(engine.timerReader.lagMs > KNOBS.lookaheadMs ? ['all'] : []);
   const readTimers = async (shard: string): Promise<boolean> => {
     while (isBacklogged()) {
       engine.timerReader.notePause();
@@ -126,12 +123,12 @@ export function createServices(context: ServiceContext) {
   const periodic = {
     historyRecorder: env.recordsHistory ? every(INTERVAL_MS, 'record the history', () => recorder.step()) : null,
     runRecorder: env.recordsHistory
-      ? every(RECORD_RUNS_MS, 'record the runs of schedules', () => recordRuns(context, rescuer))
+      ? every(KNOBS.runRecorderMs, 'record the runs of schedules', () => recordRuns(context, rescuer))
       : null,
     completionScanner: env.scanner === false ? null : new CompletionScanner(context, env.scanner ?? {}, rescuers),
     prefixRefresher:
       store.shards > 1
-        ? every(2_000, 'read the settings of prefixes', () => run(() => refreshPrefixes(engine, log)))
+        ? every(KNOBS.prefixRefreshMs, 'read the settings of prefixes', () => run(() => refreshPrefixes(engine, log)))
         : null,
     // Not wrapped in `run`: a stopping queue need not wait for `reclaim`, because closing the store aborts it.
     spaceReclaimer: file === null ? null : every(60_000, 'free the space of deleted tasks', () => file.reclaim()),

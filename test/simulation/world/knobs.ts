@@ -113,6 +113,11 @@ const SMALL: Readonly<Record<keyof Knobs, readonly number[]>> = {
   lookaheadPages: [1, 2],
   lookaheadShards: [1, 2],
   openBreakers: [1, 2],
+  lookaheadMs: [20],
+  prefixRefreshMs: [1_000],
+  runRecorderMs: [5_000, 30_000],
+  wokenCallMs: [2, 20],
+  peerOfferMs: [5],
 };
 
 /** Each knob with its first value in `SMALL`, which is usually the smallest. */
