@@ -25,6 +25,8 @@ import { type Faults, NO_FAULTS } from './world/faults.ts';
 const DRAIN_IDLE_MS = 15_000;
 /** The drain's shorter idle time-out. It applies once the tables show that all tasks are settled. */
 const DRAIN_SETTLED_MS = 1_000;
+/** Each lease call of the drain ends within this time. A slower call points to a livelock, even if it ends later. */
+const DRAIN_LEASE_MS = 10_000;
 /** The maximum latency of a message when no faults occur. */
 const MAX_LATENCY_MS = 50;
 /** The mean extra run time if a `Squatter` holds a task. It lets the leases of other workers expire meanwhile. */
@@ -289,7 +291,10 @@ export class Phases {
     const workers = ['last worker 1', 'last worker 2'].map(async (name) => {
       const client = new Client(name, this.#random.fork(), this.#world);
       while (loop.now - lastAt < idleMs) {
+        const askedAt = loop.now;
         const answer = await client.lease({ max: 100, maxPerTopic: 100, waitMs: DRAIN_SETTLED_MS, worker: name });
+        if (loop.now - askedAt > DRAIN_LEASE_MS)
+          this.violations.push(`liveness: a lease call took from ${askedAt.toFixed(0)} to ${loop.now.toFixed(0)} ms`);
         // A failed call does not show that the queue is empty, so it restarts the wait.
         if (answer.kind !== 'ok' || answer.value.length > 0) lastAt = loop.now;
         else if (loop.now - lastAt >= DRAIN_SETTLED_MS && this.#isSettled()) break;

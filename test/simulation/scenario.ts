@@ -146,7 +146,7 @@ const KEYSPACE_FAULTS: Readonly<Partial<Record<Profile, readonly KeyspaceFault[]
   links: ['link', 'partition', 'flap', 'lost answers'],
   unknown: ['lost answers'],
   clocks: ['database clock'],
-  hours: ['suspend', 'suspend', 'lost answers', 'kill', 'stop'],
+  hours: ['suspend', 'suspend', 'suspend', 'no quorum', 'lost answers', 'kill', 'stop'],
   days: ['freeze for a day', 'lost answers', 'join'],
 };
 
@@ -207,6 +207,8 @@ export function drawScenario(
   // On SQLite, runs with clock faults also get crashes. A running server never lets its time go back, so only a restart
   // can test that case.
   const hasCrashes = has('crashes') || hours || (has('clocks') && !isShared);
+  // Retentions end only in long runs. So half of those get writes with unknown outcomes, which can then hit a deletion.
+  const hasUnknown = has('unknown') || (hours && isShared && random.chance(0.5));
   const rates: FaultRates = {
     ...NO_FAULTS,
     delayMs,
@@ -215,9 +217,9 @@ export function drawScenario(
     unavailable: rate(isFlaky, 0.012),
     outage: rate(isFlaky, 0.0004),
     outageMs: 800,
-    unknownBefore: rate(has('unknown'), 0.006),
-    unknownAfter: rate(has('unknown'), 0.012),
-    unknownLater: rate(has('unknown'), 0.006),
+    unknownBefore: rate(hasUnknown, 0.006),
+    unknownAfter: rate(hasUnknown, 0.012),
+    unknownLater: rate(hasUnknown, 0.006),
     laterMs: random.pick([20, 500, 4000]),
     crashes: random.int(2, 8),
     crashBefore: rate(hasCrashes, hours ? 0.0004 : 0.0015),

@@ -1,7 +1,7 @@
 import { isDeepStrictEqual } from 'node:util';
 import type { LeasedTask, SettingsPatch } from '../../../src/api/queue.ts';
 import type { QueueError } from '../../../src/core/errors.ts';
-import { RETENTION_MS } from '../world/deployment.ts';
+import { CLOCK_SPREAD_MS, RETENTION_MS } from '../world/deployment.ts';
 import type { ServerQueue } from '../world/servers.ts';
 import { Client, type World } from './client.ts';
 
@@ -47,6 +47,7 @@ export class Tenant extends Client<World> {
     await this.#hoard();
     await this.#forget();
     await this.#leaseByPriority();
+    await this.#endLeases();
     await this.#configure({ retentionMs: RETENTION_MS });
   }
 
@@ -102,6 +103,21 @@ export class Tenant extends Client<World> {
       if (task?.priority !== priority)
         this.violations.push(`Q7: got priority ${task?.priority} instead of ${priority}`);
     }
+    await this.#ask((queue) => queue.purge(ALL));
+  }
+
+  /** `endLeases` ends one worker's leases at all owners, and spares those of other workers. */
+  async #endLeases(): Promise<void> {
+    await this.#ask((queue) => queue.enqueueMany(this.#topics.map((topic) => ({ topic, payload: 6 }))));
+    for (const [index, topic] of this.#topics.entries()) {
+      const request = { topics: [topic], worker: index === 0 ? 'alive' : 'dead' };
+      await this.#expect('the leased tasks', 1, async (queue) => (await queue.lease(request)).length);
+    }
+    await this.#mayKill();
+    // `endLeases` spares leases that began after the call. The sleep outlasts the difference between two clocks.
+    await this.sleep(this.world.scenario.jumpEveryMs > 0 ? CLOCK_SPREAD_MS : 1);
+    await this.#ask((queue) => queue.endLeases('dead'));
+    await this.#expect('the remaining leases', 1, async (queue) => (await queue.topic(ALL)).counts.leased);
     await this.#ask((queue) => queue.purge(ALL));
   }
 

@@ -34,6 +34,11 @@ export const DAY_MS = 86_400_000;
 export const RETENTION_MS = 300_000;
 /** No lease runs out for this long after a server has got a shard. */
 export const LEASE_GRACE_MS = 10_000;
+/**
+ * How far the servers' clocks may differ. `checkRecovery` allows more if the clocks of all database nodes have jumped,
+ * because servers follow such a jump.
+ */
+export const CLOCK_SPREAD_MS = 5_000;
 /** Longer than the longest `writeBehindMs` that a run can draw. */
 export const WRITE_BEHIND_MS = 5_000;
 

@@ -17,7 +17,15 @@ import { Ledger } from '../../store-checks/ledger.ts';
 import { UnseenAttempts } from '../../store-checks/unseen-attempts.ts';
 import { CASSANDRA_LIMITS } from '../../wide-column/memory-database.ts';
 import type { DeploymentContext } from '../context.ts';
-import { DAY_MS, type Deployment, drawBudgets, leftovers, RETENTION_MS, WRITE_BEHIND_MS } from '../deployment.ts';
+import {
+  CLOCK_SPREAD_MS,
+  DAY_MS,
+  type Deployment,
+  drawBudgets,
+  leftovers,
+  RETENTION_MS,
+  WRITE_BEHIND_MS,
+} from '../deployment.ts';
 import { describeChange } from '../faults.ts';
 import { EPOCH, type ServerProcess } from '../server-process.ts';
 import type { Servers } from '../servers.ts';
@@ -35,11 +43,6 @@ const TOMBSTONES_PER_ROW = 16;
 const WRITTEN_MS = 15_000;
 /** Rows that nothing needs are deleted within this time. It allows for two passes of the journal cleaner. */
 const GARBAGE_MS = 40_000;
-/**
- * How far the servers' clocks may differ. `checkRecovery` allows more if the clocks of all database nodes have jumped,
- * because servers follow such a jump.
- */
-const CLOCK_SPREAD_MS = 5_000;
 /** The timers that an idle server may have: its periodic jobs, requests in flight, and a ping of each peer. */
 const IDLE_TIMERS = 40;
 
