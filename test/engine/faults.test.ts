@@ -119,11 +119,16 @@ test.each([
   expect(await queue.lease({ max: 2 })).toMatchObject([{ payload: 'new' }]);
 });
 
-test('an expired task does not swallow a new task before the expirer has run', async () => {
+test.each(['new', 'delayed', 'released', 'snoozed'])('an expired %s task does not swallow a new task', async (kind) => {
   let now = 1_700_000_000_000;
   const { queue } = await started({ now: () => now });
   await queue.configure('a', { dedupWindowMs: 0 });
-  await queue.enqueue('a', { payload: 'old', messageId: 'm', ttlMs: 100 });
+  await queue.enqueue('a', { payload: 'old', messageId: 'm', ttlMs: 100, delayMs: kind === 'delayed' ? 50 : 0 });
+  if (kind === 'released' || kind === 'snoozed') {
+    const [task] = await queue.lease();
+    await queue.settle({ release: [{ leaseId: task!.leaseId, delayMs: kind === 'snoozed' ? 50 : 0 }] });
+  }
+  // No timer fires, so no service ends the expired task.
   now += 100;
   await queue.enqueue('a', { payload: 'new', messageId: 'm' });
   expect(await queue.lease({ max: 2 })).toMatchObject([{ payload: 'new' }]);

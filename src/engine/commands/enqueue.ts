@@ -279,8 +279,10 @@ function messageRow({ state }: Engine, topic: Topic, messageId: string, { onDupl
     endHold(state, messageId, row, now);
     row = state.get('message', key);
   }
-  // `keep` reads the earlier task only if it must, because a crawler sends mostly duplicates.
-  if (row?.settledAt !== null || (onDuplicate === 'keep' && !mayHaveStaleTasks(topic, now))) return row;
+  // `keep` reads the earlier task only if it must, because a crawler sends mostly duplicates. Without a dedup window it
+  // always must: an expiry then frees the id at once, and `mayHaveStaleTasks` does not cover retries and delayed tasks.
+  if (row?.settledAt !== null) return row;
+  if (onDuplicate === 'keep' && topic.settings.dedupWindowMs !== 0 && !mayHaveStaleTasks(topic, now)) return row;
   // The earlier task may be expired or purged, although its row has not ended yet. Ends it now. Otherwise the new task
   // would be dropped as the duplicate of a task that will never run.
   const task = resolvePointer(state, topic, row.key, row.uid);
