@@ -7,7 +7,7 @@ import { copyInput } from '../../api/copy-input.ts';
 import { refusal } from '../../api/enqueue-parts.ts';
 import type { EnqueueOptions, EnqueueResult, TaskInput } from '../../api/queue.ts';
 import { type CheckedTask, checkCount, checkTask } from '../../api/validate.ts';
-import { ENQUEUE_TASKS, FIRING_WINDOW_MS, TIERS } from '../../core/bounds.ts';
+import { ENQUEUE_TASKS, FIRING_WINDOW_MS } from '../../core/bounds.ts';
 import { invalid, QueueError } from '../../core/errors.ts';
 import { checkFields } from '../../core/fields.ts';
 import { KNOBS } from '../../core/knobs.ts';
@@ -279,10 +279,9 @@ function messageRow({ state }: Engine, topic: Topic, messageId: string, { onDupl
     endHold(state, messageId, row, now);
     row = state.get('message', key);
   }
-  // `keep` reads the earlier task only if it must, because a crawler sends mostly duplicates. Without a dedup window it
-  // always must: an expiry then frees the id at once, and `mayHaveStaleTasks` does not cover retries and delayed tasks.
   if (row?.settledAt !== null) return row;
-  if (onDuplicate === 'keep' && topic.settings.dedupWindowMs !== 0 && !mayHaveStaleTasks(topic, now)) return row;
+  // Saves a read, because a crawler sends mostly duplicates. If the task has expired, the dedup window keeps its id.
+  if (onDuplicate === 'keep' && topic.settings.dedupWindowMs !== 0 && topic.row?.purging !== 1) return row;
   // The earlier task may be expired or purged, although its row has not ended yet. Ends it now. Otherwise the new task
   // would be dropped as the duplicate of a task that will never run.
   const task = resolvePointer(state, topic, row.key, row.uid);
@@ -291,13 +290,6 @@ function messageRow({ state }: Engine, topic: Topic, messageId: string, { onDupl
   else if (stateOf(topic, task, now) === 'expired') expire(state, task, now);
   return state.get('message', key);
 }
-
-/** Whether the purge finisher or the task expirer still has tasks of the topic to end. */
-const mayHaveStaleTasks = ({ row, logs }: Topic, now: number): boolean =>
-  row?.purging === 1 ||
-  logs.some(
-    (log) => log.tier < TIERS && (log.wakeAt ?? Number.POSITIVE_INFINITY) <= now && log.scanCursor < log.nextId,
-  );
 
 /** Before a new task takes over a message id, makes the earlier task findable by its uid. */
 function keepFindable({ state }: Engine, topic: Topic, message: MessageRow, now: number): void {
