@@ -12,8 +12,11 @@ import type { CacheMiss, LoadRequest } from './state/cache-miss.ts';
 import { DecisionTooLargeError } from './state/read-budget.ts';
 import type { Pin, RowCache } from './state/row-cache.ts';
 
-/** How often a call may reload topics that lost their protection from eviction (`Pin.isBroken`) before it fails. */
-const MAX_BROKEN_PINS = 2;
+/**
+ * How often a call may reload rows that lost their protection from eviction (`Pin.isBroken`) before it fails. A call that
+ * loses several topics at once fails sooner, because it probably names more topics than fit into memory.
+ */
+const MAX_BROKEN_PINS = { severalTopics: 2, otherwise: 20 };
 const DOES_NOT_FIT =
   'The topics of this call do not stay in memory while they load; name fewer topics in one call, or try again in a moment';
 
@@ -46,8 +49,7 @@ export class WorkingSet {
    * @throws DecisionTooLargeError, QueueError `busy`, and the errors of `Loader.load`
    */
   async load(miss: CacheMiss): Promise<void> {
-    const hasLostTopics = this.#pin?.isBroken && miss.requests.filter((request) => 'topic' in request).length > 1;
-    if (hasLostTopics && ++this.#brokenPins > MAX_BROKEN_PINS) throw new QueueError('busy', DOES_NOT_FIT);
+    if (this.#pin?.isBroken) this.#countBrokenPin(miss);
     const requests = this.#loader.nextRequests(miss.requests);
     this.#releaseBeforeLongWait(requests);
     const turn = this.#reserve(miss.topic, this.#bytesNeededFor(requests));
@@ -65,6 +67,13 @@ export class WorkingSet {
   release(): void {
     this.#loader.budget.rows.release(this.#reservedBytes);
     this.#reservedBytes = 0;
+  }
+
+  /** @throws QueueError `busy` */
+  #countBrokenPin({ requests }: CacheMiss): void {
+    const topics = requests.filter((request) => 'topic' in request).length;
+    if (++this.#brokenPins > MAX_BROKEN_PINS[topics > 1 ? 'severalTopics' : 'otherwise'])
+      throw new QueueError('busy', DOES_NOT_FIT);
   }
 
   /**

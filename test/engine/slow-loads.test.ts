@@ -4,6 +4,7 @@ import { expect, vi } from 'vitest';
 import { pause } from '../../src/core/runtime.ts';
 import type { EngineOptions } from '../../src/engine/engine.ts';
 import { openRangesOf } from '../../src/engine/state/open-tasks.ts';
+import { RowCache } from '../../src/engine/state/row-cache.ts';
 import { deferred } from '../../src/engine/util/deferred.ts';
 import { StoreDamagedError } from '../../src/storage/store.ts';
 import { setKnobs } from '../simulation/world/knobs.ts';
@@ -161,4 +162,16 @@ test('concurrent loads read one page at a time between pauses', async ({ server 
   });
   await queue.lease({ topics });
   expect(most).toBe(1);
+});
+
+test('a call that keeps losing a single topic fails too', async () => {
+  const { server, queue } = await started(NO_ROOM);
+  await fill(queue, ['a']);
+  await restart(server);
+  const { pin } = RowCache.prototype;
+  let pins = 0;
+  vi.spyOn(RowCache.prototype, 'pin').mockImplementation(function (this: RowCache) {
+    return Object.assign(pin.call(this), { isBroken: ++pins < 1_000 });
+  });
+  await expect(fill(server.queue, ['a'])).rejects.toMatchObject({ code: 'busy' });
 });
