@@ -337,6 +337,19 @@ describe('Q5: ready tasks are delivered', () => {
   });
 });
 
+test.each([
+  [2, []],
+  [3, ['Q1 loss']],
+])('a repeated, refused nack of 2 ms explains a dead letter only after the retention: %i ms', (retentionMs, broken) => {
+  const story = enqueued()
+    .lease(10, [{ index: 1 }])
+    .settle(20, 'nack', 'lease-1-10', { dead: true }, false);
+  story.calm = false;
+  story.settings.set('t', { ...story.settings.get('t')!, retentionMs });
+  story.unansweredRpcs.push({ server: 1, method: 'settle', at: 21 });
+  expect(story.finalListing({ 1: 'dead' }).broken()).toEqual(broken);
+});
+
 describe('Q6: message ids', () => {
   const two = (input: object = {}): HistoryBuilder =>
     enqueued({ messageId: 'm' })

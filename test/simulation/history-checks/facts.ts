@@ -182,7 +182,7 @@ export class Facts {
           kind,
           ending: ENDING.has(kind),
           // If the whole call failed, this item may still have been applied.
-          ok: answered === null ? null : answered.ok,
+          ok: answered === null || (!answered.ok && this.#isLateRepetition(call, delivery.topic)) ? null : answered.ok,
           code: answered !== null && !answered.ok ? answered.code : null,
           result: 'result' in item ? item.result : undefined,
           delayMs: 'delayMs' in item ? ((item.delayMs as number | undefined) ?? null) : null,
@@ -192,6 +192,11 @@ export class Facts {
         });
       }
     }
+  }
+
+  /** Whether a server may have repeated a call after the retention. The row that proves its first try is gone by then. */
+  #isLateRepetition(call: Call<'settle'>, topic: string): boolean {
+    return mayBeRepeated(this, call) && call.ended!.at - call.began.at >= this.settings(topic).retentionMs;
   }
 
   #looked(call: Call<'task'>): void {
