@@ -94,11 +94,13 @@ export class WriteBehind {
 
   /**
    * Writes rows until `isDone` holds. By default, that is when the tables have all durable rows.
-   * @throws StoreUnavailableError after `FLUSH_TIMEOUT_MS`
+   * @throws StoreUnavailableError after `FLUSH_TIMEOUT_MS`, or after `stop`
    */
   async flush(isDone = (): boolean => this.#buffer.isEmpty): Promise<void> {
     const { database, runtime } = this.#keyspace;
     for (const deadline = runtime.monotonic() + FLUSH_TIMEOUT_MS; !isDone(); await pause(runtime, FLUSH_POLL_MS)) {
+      if (this.#isStopped)
+        throw new StoreUnavailableError(`${database.name}: this server no longer writes to the tables`);
       if (runtime.monotonic() > deadline) {
         throw new StoreUnavailableError(
           `${database.name}: failed to write to the tables within ${FLUSH_TIMEOUT_MS} ms`,
@@ -118,7 +120,7 @@ export class WriteBehind {
       try {
         return await this.flush();
       } catch (error) {
-        if (this.#healthyWrites === 0 && this.#buffer.bytes >= bytes) throw error;
+        if (this.#isStopped || (this.#healthyWrites === 0 && this.#buffer.bytes >= bytes)) throw error;
       }
     }
   }
