@@ -119,6 +119,14 @@ test.each([
   expect(await queue.lease({ max: 2 })).toMatchObject([{ payload: 'new' }]);
 });
 
+test('within the dedup window, a task of an interrupted purge is reported as settled', async ({ queue }) => {
+  const task = { payload: 1, messageId: 'm' };
+  await queue.enqueue('a', task);
+  vi.spyOn(RunningPurges.prototype, 'inTurn').mockRejectedValue(new StoreUnavailableError('down'));
+  await queue.purge('a');
+  expect(await queue.enqueue('a', task)).toMatchObject({ deduplicated: true, settled: true });
+});
+
 test.each(['new', 'delayed', 'released', 'snoozed'])('an expired %s task does not swallow a new task', async (kind) => {
   let now = 1_700_000_000_000;
   const { queue } = await started({ now: () => now });
