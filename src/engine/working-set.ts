@@ -25,7 +25,7 @@ export class WorkingSet {
   readonly #cache: RowCache;
   readonly #maxBytes: number;
   #pin: Pin | null = null;
-  #brokenPins = 0;
+  readonly #brokenPins = { severalTopics: 0, otherwise: 0 };
   #reservedBytes = 0;
   /** The bytes of large rows that were loaded since the last wait for memory. */
   #loadedBytes = 0;
@@ -72,8 +72,8 @@ export class WorkingSet {
   /** @throws QueueError `busy` */
   #countBrokenPin({ requests }: CacheMiss): void {
     const topics = requests.filter((request) => 'topic' in request).length;
-    if (++this.#brokenPins > MAX_BROKEN_PINS[topics > 1 ? 'severalTopics' : 'otherwise'])
-      throw new QueueError('busy', DOES_NOT_FIT);
+    const kind = topics > 1 ? 'severalTopics' : 'otherwise';
+    if (++this.#brokenPins[kind] > MAX_BROKEN_PINS[kind]) throw new QueueError('busy', DOES_NOT_FIT);
   }
 
   /**
