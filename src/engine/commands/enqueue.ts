@@ -26,7 +26,7 @@ import { idWithMessage, placeOf, taskIdOf } from '../state/task-id.ts';
 import { changed, isSettled, taskBytes } from '../state/task-row.ts';
 import type { Topic } from '../state/topic.ts';
 import {
-  end,
+  cancelPurged,
   endHold,
   expire,
   HELD,
@@ -286,7 +286,7 @@ function messageRow({ state }: Engine, topic: Topic, messageId: string, { onDupl
   // would be dropped as the duplicate of a task that will never run.
   const task = resolvePointer(state, topic, row.key, row.uid);
   if (task === null || isSettled(task)) return row;
-  if (task.era < topic.era) end(state, task, 'cancelled', { reason: 'purged', leaseId: null }, now);
+  if (task.era < topic.era) cancelPurged(state, task, now);
   else if (stateOf(topic, task, now) === 'expired') expire(state, task, now);
   return state.get('message', key);
 }

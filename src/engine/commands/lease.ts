@@ -26,7 +26,7 @@ import type { Grant } from '../state/task-content.ts';
 import { taskIdOf } from '../state/task-id.ts';
 import { isRetry, leasedBytes, maxRunMsOf, stepBytes, successor } from '../state/task-row.ts';
 import { type Log, type Topic, taskIn } from '../state/topic.ts';
-import { end, expire, heldBytes } from '../state/transitions.ts';
+import { cancelPurged, expire, heldBytes } from '../state/transitions.ts';
 
 /** The tasks that one lease call has taken, and may still take, from one topic. */
 interface Share {
@@ -305,7 +305,7 @@ function endStale({ state }: Engine, call: Call, log: Log, from: number): void {
   const sized = forAll(stale, (row) => ({ row, bytes: stepBytes(row) + heldBytes(state, row) }));
   const step = withinBytes(sized, ({ bytes }) => bytes);
   forAll(step, ({ row, bytes }) => {
-    if (row.era < log.topic.era) end(state, row, 'cancelled', { reason: 'purged' }, now);
+    if (row.era < log.topic.era) cancelPurged(state, row, now);
     else expire(state, row, now);
     ended.push(log.topic);
     call.bytes += bytes;

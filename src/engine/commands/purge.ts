@@ -22,7 +22,7 @@ import { stepsOf } from '../state/steps.ts';
 import type { AnyTask } from '../state/task-id.ts';
 import { isSettled } from '../state/task-row.ts';
 import type { Log } from '../state/topic.ts';
-import { end } from '../state/transitions.ts';
+import { cancelPurged } from '../state/transitions.ts';
 import { isNotOwner, partlyDone, stopIfAborted } from '../store-errors.ts';
 import { acrossTopics } from './across-topics.ts';
 import { changeTopic } from './configure.ts';
@@ -102,9 +102,9 @@ export const forgetBelow = (engine: Engine, prefix: string): Promise<void> =>
 
 /** Cancels the tasks that a topic had before its last purge, unless another call has done so. */
 export const finishPurge = (engine: Engine, name: string): Promise<void> =>
-  engine.purges.inTurn(name, () => cancelPurged(engine, name));
+  engine.purges.inTurn(name, () => cancelAllPurged(engine, name));
 
-async function cancelPurged(engine: Engine, name: string): Promise<void> {
+async function cancelAllPurged(engine: Engine, name: string): Promise<void> {
   const { state } = engine;
   const { logs, era, isPurging } = await engine.execute(() => {
     const { logs, era, row } = state.topic(name);
@@ -121,7 +121,7 @@ async function cancelPurged(engine: Engine, name: string): Promise<void> {
 
 function cancelEarlier({ state, env }: Engine, tasks: readonly AnyTask[]): void {
   const earlier = tasks.filter((task) => !isSettled(task) && task.era < state.topic(task.topic).era);
-  forAll(earlier, (row) => end(state, row, 'cancelled', { reason: 'purged', leaseId: null }, env.now()));
+  forAll(earlier, (row) => cancelPurged(state, row, env.now()));
 }
 
 async function cancelReady(engine: Engine, log: Log): Promise<void> {

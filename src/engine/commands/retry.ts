@@ -15,7 +15,7 @@ import { byOrder } from '../state/ordered-topics.ts';
 import type { State } from '../state/state.ts';
 import { changed, endsAtTimeOut, maxRunMsOf } from '../state/task-row.ts';
 import type { Topic } from '../state/topic.ts';
-import { deadLetter, end, move, tierIn } from '../state/transitions.ts';
+import { cancelPurged, deadLetter, move, tierIn } from '../state/transitions.ts';
 
 /**
  * An ordered topic keeps retries in their original rows, to preserve their order. Each takes memory, so their number is
@@ -70,7 +70,7 @@ export function release(
   { waitMs, change }: Pick<Failure, 'waitMs' | 'change'>,
   now: number,
 ): void {
-  if (row.era < topic.era) end(engine.state, row, 'cancelled', { reason: 'purged' }, now);
+  if (row.era < topic.era) cancelPurged(engine.state, row, now);
   else requeue(engine, row, { ...released(row, null, now), ...change }, dueAfter(row, waitMs, now), now);
 }
 
@@ -79,7 +79,7 @@ export function fail(engine: Engine, topic: Topic, row: TaskRow, failure: Failur
   const { state } = engine;
   const { outcome, reason, waitMs, byWorker, isDead, change } = failure;
   if (row.era < topic.era) {
-    end(state, row, 'cancelled', { reason: 'purged' }, now);
+    cancelPurged(state, row, now);
     return;
   }
   if (isDead || row.attempt >= (row.maxAttempts ?? topic.settings.maxAttempts)) {
@@ -155,7 +155,7 @@ function releaseFollowers(engine: Engine, topic: Topic, first: TaskRow, byWorker
   for (const row of state.all('task', keys)) {
     if (row.status !== 'leased' || row.leaseId !== first.leaseId) continue;
     const patch = { ...released(row, FOLLOWER_REASON, now), leaseId: byWorker ? row.leaseId : null };
-    if (row.era < topic.era) end(state, row, 'cancelled', { reason: 'purged' }, now);
+    if (row.era < topic.era) cancelPurged(state, row, now);
     else requeueInPlace(state, row, patch, null, now);
   }
 }

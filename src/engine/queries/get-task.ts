@@ -15,7 +15,15 @@ import { decodeContent, decodedBytes, valueIn } from '../state/task-content.ts';
 import { type AnyTask, taskIdOf } from '../state/task-id.ts';
 import { maxRunMsOf } from '../state/task-row.ts';
 import type { Topic } from '../state/topic.ts';
-import { EXPIRED_REASON, find, isHeld, isPastRetention, resolvePointer, stateOf } from '../state/transitions.ts';
+import {
+  EXPIRED_REASON,
+  find,
+  isHeld,
+  isPastRetention,
+  PURGED_REASON,
+  resolvePointer,
+  stateOf,
+} from '../state/transitions.ts';
 
 /**
  * Above this many `decodedBytes`, `describeTask` lets other calls run before it parses the task, because parsing blocks
@@ -128,7 +136,7 @@ export function infoOf(topic: Topic, task: AnyTask, now: number): TaskInfo {
 
 /** Why a task has ended. A purged or expired task has no stored reason until a service updates its row. */
 const reasonOf = (task: AnyTask, state: TaskState): string | null =>
-  task.status !== 'ready' || state === 'dead' ? task.reason : state === 'expired' ? EXPIRED_REASON : 'purged';
+  task.status !== 'ready' || state === 'dead' ? task.reason : state === 'expired' ? EXPIRED_REASON : PURGED_REASON;
 
 function attemptsOf(task: AnyTask): readonly AttemptInfo[] {
   const { history, status, attempt, worker, leasedAt, leaseUntil, changedAt, reason } = task;

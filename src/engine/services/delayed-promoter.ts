@@ -5,7 +5,7 @@ import { DELAYED_TIER, type KeyOf } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
 import { type DelayedRun, nextTick } from '../scheduling/scheduler.ts';
 import { forAll } from '../state/cache-miss.ts';
-import { end, move, tierIn } from '../state/transitions.ts';
+import { cancelPurged, move, tierIn } from '../state/transitions.ts';
 
 /**
  * Moves one page of a topic's delayed tasks into its logs, the earliest first.
@@ -48,7 +48,7 @@ async function promotePage(engine: Engine, topic: string, run: DelayedRun): Prom
     const left = state.all('delayed', page.keys);
     const due = left.filter(({ dueAt }) => dueAt <= now);
     forAll(due, (row) => {
-      if (row.era < state.topic(topic).era) end(state, row, 'cancelled', { reason: 'purged' }, now);
+      if (row.era < state.topic(topic).era) cancelPurged(state, row, now);
       else move(state, row, { tier: tierIn(state.topic(topic), row.priority) }, {}, now);
     });
     const unread = left[due.length] ?? (log.delayed > 0 ? page.next : null);

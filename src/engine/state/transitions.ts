@@ -183,6 +183,12 @@ export const EXPIRED_REASON = 'its time to live is over';
 export const expire = (state: State, task: AnyTask, now: number): TaskRow =>
   end(state, task, 'expired', { reason: EXPIRED_REASON }, now);
 
+export const PURGED_REASON = 'purged';
+
+/** Cancels a task of an earlier era than its topic's. Its lease, if it has one, ends too. */
+export const cancelPurged = (state: State, task: AnyTask, now: number): TaskRow =>
+  end(state, task, 'cancelled', { reason: PURGED_REASON, leaseId: null }, now);
+
 /**
  * Moves a task to the dead letters. The time for which its message id stays taken (the dedup window) starts now, as if
  * the task were settled.
