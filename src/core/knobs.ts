@@ -53,6 +53,15 @@ export const KNOBS = {
   admittedTopics: 20,
   /** How many newly ready topics each feed remembers, to give them an early first turn (`newcomers.ts`). */
   newcomers: 50,
+  /** An enqueue unparks its topic if the topic has at most this many ready tasks. */
+  smallTopicRows: 10,
+  /** An enqueue also unparks its topic if this many commits have changed the topic since it was loaded. */
+  busyTopicCommits: 10,
+  /**
+   * A feed leaves a topic to its next round if the topic entered the index this long after the round began. Otherwise a
+   * stream of new topics with ascending names could keep the round from ever ending.
+   */
+  listedLaterMs: 10_000,
   /** The size of the feeder's cache of feeds. A feed searches one prefix for parked topics. */
   selections: 2_000,
   /** How many commits keep a newly loaded topic's index entries exact. Later commits may skip index writes. */
@@ -82,6 +91,8 @@ export const KNOBS = {
   pinnedBytes: 64 * MIB,
   /** A topic with many open tasks can load slowly. After this time, a batch of topics continues without it. */
   slowLoadMs: 1_000,
+  /** If a log's open tasks fill more pages than this, its topic loads apart from its batch (`slow-loads.ts`). */
+  quickPages: 2,
   /** The size of each `ReadBudget` pool for decoding payloads and results, in bytes after parsing. */
   decodingBytes: 16 * MIB,
   /** The smallest read that reserves memory from the read budget. So smaller reads never wait behind large ones. */
@@ -245,6 +256,8 @@ export const KNOBS = {
   largeInLargeRecordBytes: KIB,
   /** Content of this size is written before its commit is sent, so that it delays no other commit. */
   writeAheadBytes: 128 * KIB,
+  /** The most content that one decision may put into a journal record. It leaves 2 MiB of the record for other data. */
+  journaledContentBytes: 10 * MIB,
   /**
    * The length of one chunk of large content. Chunks of 512 KiB made result pages of 50 MB, which a small Cassandra
    * node failed to read.

@@ -41,8 +41,6 @@ const MAX_CHECKPOINTS = 100;
 /** The estimated memory of a loading topic, with its reads and eight prefixes. One call can load 1,000 topics. */
 const LOADING_TOPIC_BYTES = 8 * 1024;
 
-/** If a log's open tasks fill more pages than this, its topic loads apart from its batch (`slow-loads.ts`). */
-const QUICK_PAGES = 2;
 const PAGE_RETRY_MS = 500;
 
 /** The rows of a topic that one read returns. */
@@ -492,7 +490,7 @@ const pagesOfOpenTasks = (log: CheckpointRow): number =>
   openRangesOf(log).reduce((pages, { from, to }) => pages + Math.ceil((to - from) / KNOBS.readAheadTasks), 0);
 
 const isQuick = ({ checkpoints }: StoredTopic): boolean =>
-  checkpoints.every((log) => !hasOpenTasks(log) || pagesOfOpenTasks(log) <= QUICK_PAGES);
+  checkpoints.every((log) => !hasOpenTasks(log) || pagesOfOpenTasks(log) <= KNOBS.quickPages);
 
 const sizeIfLarge = (entry: { readonly bytes: number } | null): number =>
   entry !== null && entry.bytes > ROW_BYTES + KNOBS.largeRowBytes ? entry.bytes : 0;

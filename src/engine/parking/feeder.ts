@@ -30,11 +30,6 @@ const RETRY_MS = 500;
 
 /** How long a feed keeps searching after the last call that needed it, so that the caller's next call finds a topic. */
 const KEEP_READING_MS = 500;
-/**
- * The thresholds of `onEnqueued`. A topic is small if it has at most `readyRows` ready tasks. It is busy if at least
- * `commits` commits have changed it since it was loaded.
- */
-const SMALL_TOPIC = { readyRows: 10, commits: 10 };
 
 type Request = Selection & Pick<CheckedLease, 'order'>;
 
@@ -219,14 +214,14 @@ export class Feeder {
   }
 
   /**
-   * Unparks a topic that gets a new task, if the topic is small or busy (`SMALL_TOPIC`). Call it inside the decision.
+   * Unparks a topic that gets a new task, if the topic is small or busy. Call it inside the decision.
    *
    * One old ready task is enough to park a topic when it is loaded. Without this method, all new tasks of that topic
    * would wait until a feed reaches it.
    */
   onEnqueued(topic: Topic): void {
     const { state, scheduler } = this.#engine;
-    if (topic.readyRows <= SMALL_TOPIC.readyRows || topic.commits >= SMALL_TOPIC.commits)
+    if (topic.readyRows <= KNOBS.smallTopicRows || topic.commits >= KNOBS.busyTopicCommits)
       state.undo.afterDecision(() => scheduler.admit(topic));
   }
 

@@ -18,12 +18,6 @@ import { Newcomers } from './newcomers.ts';
 import { readPosition, storePosition } from './round-positions.ts';
 import { withAvailableTopics } from './with-topics.ts';
 
-/**
- * A topic is too new for a round if it entered the index more than this long after the round began. If another round
- * will follow (`isStale`), the topic is left to that round. Otherwise a stream of new topics with ascending names could
- * keep the round from ever ending.
- */
-const LISTED_LATER_MS = 10_000;
 /** How many newly ready topics (`newcomers.ts`) a step may add to `Feed.line`, as a share of the topics it loads. */
 const NEWCOMER_SHARE = 0.1;
 
@@ -50,7 +44,7 @@ interface LineEntry {
   turns: number;
 }
 
-/** The result of reading an index page. `skipped`: all its topics were too new for this scan (`LISTED_LATER_MS`). */
+/** The result of reading an index page. `skipped`: all its topics were too new for this scan (`listedLaterMs`). */
 type PageOutcome = 'found' | 'skipped' | 'empty';
 
 export class Feed {
@@ -77,7 +71,7 @@ export class Feed {
   readonly #rounds = new Map<number, Round>();
   /** The topics that left `line` with unused turns, usually because they hit a limit. `rejoin` puts them back. */
   readonly #interrupted = new WeakMap<Topic, LineEntry>();
-  /** Whether the last step read an index page whose topics were all too new for this round (`LISTED_LATER_MS`). */
+  /** Whether the last step read an index page whose topics were all too new for this round (`listedLaterMs`). */
   #isSkipping = false;
   /** Whether the topics that the round skips as too new are likely to be leasable. `#readPage` loads a few to tell. */
   #areSkippedLeasable = true;
@@ -188,9 +182,9 @@ export class Feed {
     const lanes = lanesIn(this.#lanes & (state.prefixes.rootOf(shard)?.lanes ?? 0));
     const { entries, next } = await store.readActive(shard, lanes, round.from, limit);
     const selected = entries.filter(({ topic }) => topic.startsWith(this.prefix));
-    const isLater = (at: number): boolean => at > round.startedAt + LISTED_LATER_MS && at <= env.now();
+    const isLater = (at: number): boolean => at > round.startedAt + KNOBS.listedLaterMs && at <= env.now();
     const earlier = round.isStale ? selected.filter(({ listedAt }) => !isLater(listedAt)) : selected;
-    // If the whole page is too new for this round (`LISTED_LATER_MS`) and `line` is empty, unparks up to `room` of the
+    // If the whole page is too new for this round (`listedLaterMs`) and `line` is empty, unparks up to `room` of the
     // page's topics anyway. Otherwise workers could be idle for minutes while the feed skips page after page.
     const skipsAll = earlier.length === 0 && selected.length > 0;
     const admitted = skipsAll && this.line.size === 0 ? selected.slice(0, Math.max(0, this.room)) : [];

@@ -43,9 +43,6 @@ export interface ChunkWrite {
   discard(): void;
 }
 
-/** The most content that one decision may put into a journal record: `MAX_RECORD_BYTES` minus 2 MiB for other data. */
-const MAX_CARRIED_BYTES = 10 * 1024 * 1024;
-
 interface NewValue {
   readonly table: Table;
   readonly task: Task;
@@ -66,7 +63,7 @@ function newValuesOf({ table, before, after }: Change): readonly NewValue[] {
 /** Whether the values fit into a journal record. It first tries a cheap upper bound of three bytes per character. */
 function fitIntoRecord(values: readonly NewValue[]): boolean {
   const fitBy = (bytesOf: (content: Content) => number): boolean =>
-    values.reduce((sum, { content }) => sum + bytesOf(content), 0) <= MAX_CARRIED_BYTES;
+    values.reduce((sum, { content }) => sum + bytesOf(content), 0) <= KNOBS.journaledContentBytes;
   return (
     fitBy(({ length }) => 3 * length) || fitBy((content) => Buffer.byteLength(JSON.stringify(contentText(content))))
   );

@@ -84,9 +84,15 @@ export const PARKING_MUTANTS: readonly Mutant[] = [
     'null',
     BY_TEST,
   ),
-  one('round-without-end', 'rising names keep a round from ending', 'at > round.startedAt + LISTED_LATER_MS', 'false', {
-    test: 'test/engine/rounds.test.ts',
-  }),
+  one(
+    'round-without-end',
+    'rising names keep a round from ending',
+    'at > round.startedAt + KNOBS.listedLaterMs',
+    'false',
+    {
+      test: 'test/engine/rounds.test.ts',
+    },
+  ),
   one(
     'line-after-ready-topics',
     'parked topics get a turn only if no other topic is ready',

@@ -118,6 +118,11 @@ const SMALL: Readonly<Record<keyof Knobs, readonly number[]>> = {
   runRecorderMs: [5_000, 30_000],
   wokenCallMs: [2, 20],
   peerOfferMs: [5],
+  smallTopicRows: [1, 3],
+  busyTopicCommits: [2, 1_000_000],
+  listedLaterMs: [100, 1_000],
+  quickPages: [0, 1],
+  journaledContentBytes: [500, 20_000],
 };
 
 /** Each knob with its first value in `SMALL`, which is usually the smallest. */
