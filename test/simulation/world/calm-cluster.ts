@@ -9,7 +9,7 @@ import { Servers } from './servers.ts';
 const SEED = 1;
 const MAX_STEPS = 5_000_000;
 
-/** Starts the servers, and runs the simulation until `measure` has ended. @throws the first violation of a server */
+/** Starts the servers, and runs the simulation until `measure` has ended. @throws the first violation */
 export async function inCalmCluster<T>(
   fixed: Partial<Scenario>,
   measure: (loop: EventLoop, servers: Servers, deployment: KeyspaceDeployment) => Promise<T>,
@@ -28,6 +28,7 @@ export async function inCalmCluster<T>(
     });
   measuring.catch(() => {});
   await loop.run(() => isOver, MAX_STEPS);
-  if (!isOver || servers.violations.length > 0) throw new Error(servers.violations[0] ?? 'the run did not finish');
+  const [violation] = [...servers.violations, ...deployment.commitViolations, ...deployment.cassandra.data.warnings];
+  if (!isOver || violation !== undefined) throw new Error(violation ?? 'the run did not finish');
   return measuring;
 }

@@ -164,9 +164,14 @@ export class KeyspaceDeployment implements Deployment {
     return this.#attempts.leases(calls);
   }
 
+  /** The rules that commits have broken. Unlike `violations`, they need no history of calls. */
+  get commitViolations(): string[] {
+    return this.#checker.violations;
+  }
+
   violations(calls: readonly AnyCall[]): readonly string[] {
     return [
-      ...this.#checker.violations,
+      ...this.commitViolations,
       ...this.#nemesis.violations,
       ...this.#attempts.violations(calls),
       ...this.#attempts.graceViolations(this.clockErrorMs),
