@@ -105,7 +105,7 @@ export class ShardManager {
       // The step does not wait for the answers, so a frozen peer does not delay the pings to the others.
       pinger: every(KNOBS.pingMs, 'ping the peers', async () => void this.links.pingAll()),
       journalCleaner: every(KNOBS.journalCleanerMs, 'delete the journals of former servers', () =>
-        store.shardTable.cleanUp(),
+        store.shardTable.cleanUp(this.#presumedDead),
       ),
     };
     const job = (run: () => Promise<void>, line: string) =>
@@ -267,6 +267,12 @@ export class ShardManager {
 
   get #announcedPeers(): readonly Server[] {
     return this.servers.filter(({ name, address }) => name !== this.name && address !== null);
+  }
+
+  /** The names of the servers that the last poll has presumed dead. */
+  get #presumedDead(): readonly string[] {
+    const alive = new Set(this.servers.map(({ name }) => name));
+    return this.#view.servers.map(({ name }) => name).filter((name) => !alive.has(name));
   }
 
   #schedulePoll(): void {

@@ -289,8 +289,12 @@ export class ShardTable {
     if (since !== null) for (const { shard } of shards) this.#given.set(shard, since);
   }
 
-  /** Deletes the rows and journals of former servers that own no shard. */
-  async cleanUp(): Promise<void> {
+  /**
+   * Deletes the rows and journals of former servers that own no shard.
+   * @param presumedDead the servers whose journals this call may close. The age of a commit alone proves no death,
+   * because this server's clock stays ahead after the database's clock was set back
+   */
+  async cleanUp(presumedDead: readonly string[] = []): Promise<void> {
     const { servers } = await serversOf(this.#keyspace, this.#hadUnreadableJournal);
     // Reads the owners after the servers. In the other order, a server could take a shard and close its journal between
     // the reads, and this would delete a journal that a failover needs.
@@ -303,7 +307,8 @@ export class ShardTable {
       if (revision !== null) {
         // Closes a journal that has had no commit for `keepMs`, so that the next `cleanUp` deletes it. Its
         // server owns no shard, so no failover would close it.
-        if (clock.now() - revision / 1_000 >= keepMs) await closeJournal(this.#keyspace, name);
+        const isOld = clock.now() - revision / 1_000 >= keepMs;
+        if (isOld && presumedDead.includes(name)) await closeJournal(this.#keyspace, name);
         continue;
       }
       const last = (await readLastRevision(this.#keyspace, name)) / 1_000;

@@ -1,0 +1,25 @@
+import { expect, test } from 'vitest';
+import { KNOBS } from '../../src/core/knobs.ts';
+import { JOURNAL } from '../../src/storage/cassandra/wide-tables.ts';
+import { inCluster } from './story.ts';
+import { DAY_MS } from './world/deployment.ts';
+
+test('a server whose clock is ahead closes the journal of a peer without shards only after its death', async () => {
+  const scenario = { servers: 1, shards: 1, keyspaceFaults: ['database clock'] } as const;
+  await inCluster(scenario, async ({ loop, servers, cassandra, data }) => {
+    const openJournals = () => data.rowsOf(JOURNAL).flatMap(({ server, open }) => (open ? [server] : []));
+    // The first server stays ahead after the correction, because its time never goes back.
+    for (const errorMs of [2 * DAY_MS, 0]) {
+      cassandra.clockErrors.fill(errorMs);
+      await loop.sleep(20_000);
+    }
+    await servers.start(1);
+    const before = openJournals();
+    await loop.sleep(KNOBS.journalCleanerMs);
+    expect(openJournals()).toEqual(before);
+
+    servers.running[1]!.process.pause();
+    await loop.sleep(2 * KNOBS.journalCleanerMs);
+    expect(openJournals()).toHaveLength(1);
+  });
+});
