@@ -129,7 +129,7 @@ export class Phases {
     await this.#checkWakeUps();
     await Promise.all([administrator.checkPrefix(), administrator.checkKey()]);
     const tenant = new Tenant('tenant', this.#random.fork(), this.#world);
-    if (tenant.random.chance(0.3)) await tenant.run();
+    if (tenant.random.chance(0.3)) await tenant.run(this.#deployment);
     const comparer = new Comparer('comparer', tenant.random.fork(), this.#world);
     // The reference queue needs clocks that do not jump.
     if (scenario.jumpEveryMs === 0 && comparer.random.chance(0.3)) await comparer.run();

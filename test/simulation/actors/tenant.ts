@@ -1,7 +1,7 @@
 import { isDeepStrictEqual } from 'node:util';
 import type { LeasedTask, SettingsPatch } from '../../../src/api/queue.ts';
 import type { QueueError } from '../../../src/core/errors.ts';
-import { CLOCK_SPREAD_MS, RETENTION_MS } from '../world/deployment.ts';
+import { type Deployment, RETENTION_MS } from '../world/deployment.ts';
 import type { ServerQueue } from '../world/servers.ts';
 import { Client, type World } from './client.ts';
 
@@ -26,7 +26,7 @@ export class Tenant extends Client<World> {
   readonly #topics = Array.from({ length: this.random.int(2, 7) }, (_, index) => `${PREFIX}${index}`);
 
   /** Runs all checks, then shortens the retention. `checkEnd` later verifies that the settled tasks are deleted. */
-  async run(): Promise<void> {
+  async run(deployment: Deployment): Promise<void> {
     await this.#configure({ retentionMs: LONG_RETENTION_MS, maxAttempts: 1, leaseMs: 600_000, ordered: false });
     for (const topic of this.#topics)
       await this.#ask((queue) => queue.enqueue(topic, [{ payload: 1 }, { payload: 2 }]));
@@ -47,7 +47,7 @@ export class Tenant extends Client<World> {
     await this.#hoard();
     await this.#forget();
     await this.#leaseByPriority();
-    await this.#endLeases();
+    await this.#endLeases(deployment);
     await this.#configure({ retentionMs: RETENTION_MS });
   }
 
@@ -107,7 +107,7 @@ export class Tenant extends Client<World> {
   }
 
   /** `endLeases` ends one worker's leases at all owners, and spares those of other workers. */
-  async #endLeases(): Promise<void> {
+  async #endLeases(deployment: Deployment): Promise<void> {
     await this.#ask((queue) => queue.enqueueMany(this.#topics.map((topic) => ({ topic, payload: 6 }))));
     for (const [index, topic] of this.#topics.entries()) {
       const request = { topics: [topic], worker: index === 0 ? 'alive' : 'dead' };
@@ -115,7 +115,7 @@ export class Tenant extends Client<World> {
     }
     await this.#mayKill();
     // `endLeases` spares leases that began after the call. The sleep outlasts the difference between two clocks.
-    await this.sleep(this.world.scenario.jumpEveryMs > 0 ? CLOCK_SPREAD_MS : 1);
+    await this.sleep(deployment.clockErrorMs + 1);
     await this.#ask((queue) => queue.endLeases('dead'));
     await this.#expect('the remaining leases', 1, async (queue) => (await queue.topic(ALL)).counts.leased);
     await this.#ask((queue) => queue.purge(ALL));

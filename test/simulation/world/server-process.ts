@@ -41,6 +41,7 @@ export class ServerProcess {
   #jumped = 0;
   /** The time that the machine has been suspended, which its monotonic clock and its timers do not count. */
   #suspendedMs = 0;
+  /** When `CATCH_UP_MS` began. Infinity: it begins when the process resumes. */
   #wokeAt = Number.NEGATIVE_INFINITY;
   #alive = true;
   #pausedSteps: (() => void)[] | null = null;
@@ -78,13 +79,17 @@ export class ServerProcess {
         // Caps a `mayBeEarly` timer at one second, as production does, so that its caller notices a clock jump. Omits
         // the cap while the clock cannot jump, to save simulation steps.
         const mayBeEarly = options?.mayBeEarly ?? false;
-        const mayJump = clock.mayJump || loop.now < this.#wokeAt + CATCH_UP_MS;
+        const mayJump = clock.mayJump || this.#isCatchingUp;
         const limitMs = mayBeEarly && mayJump ? 1_000 : ms;
         const delayMs = ms > 0 ? Math.max(SHORTEST_TIMER_MS, Math.min(ms, limitMs)) : 0;
         return this.#timer(delayMs / (1 + clock.drift), mayBeEarly, call);
       },
       soon: (call) => void this.after(turnMs, call),
     };
+  }
+
+  get #isCatchingUp(): boolean {
+    return this.#loop.now < this.#wokeAt + CATCH_UP_MS;
   }
 
   get alive(): boolean {
@@ -181,6 +186,7 @@ export class ServerProcess {
   /** Freezes the process. Pauses nest: each needs its own `resume`. */
   pause(): void {
     if (this.#pauses++ > 0) return;
+    if (this.#isCatchingUp) this.#wokeAt = Number.POSITIVE_INFINITY;
     this.#pausedSteps = [];
     this.#endPause = this.faultPeriods.add('process');
   }
@@ -188,8 +194,9 @@ export class ServerProcess {
   /** @param suspendedMs for how much of the pause the whole machine was suspended */
   resume(suspendedMs = 0): void {
     this.#suspendedMs += suspendedMs;
-    if (suspendedMs > 0) this.#wokeAt = this.#loop.now;
+    if (suspendedMs > 0) this.#wokeAt = Number.POSITIVE_INFINITY;
     if (--this.#pauses > 0) return;
+    this.#wokeAt = Math.min(this.#wokeAt, this.#loop.now);
     const steps = this.#pausedSteps!;
     this.#pausedSteps = null;
     this.#endPause();
