@@ -109,6 +109,8 @@ export class Phases {
       await loop.sleep(MAX_LATENCY_MS / 5);
       if (!servers.idle) idleSince = loop.now;
     }
+    // Checks again, because a peer may have been about to fence a server that the last fault had silenced.
+    await servers.untilHealthy();
     this.violations.push(...(await Promise.all(idleWorkers.map((worker) => worker.checkWakeUp()))).flat());
     await inspector.prepareDrain();
     if (keeper !== null && !(await loop.within(CALL_TIMEOUT_MS, keeper.delete()))) {
