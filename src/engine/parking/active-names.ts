@@ -34,15 +34,14 @@ export async function* activeEntries(
   engine: ParkingContext,
   { begin, first, after = '', lanes = -1, shards = [...engine.shards.served] }: NameRange,
 ): AsyncGenerator<readonly ActiveEntry[]> {
-  const { store, state, commits, topicScan } = engine;
+  const { commits, topicScan } = engine;
   const limit = Math.max(Math.ceil(KNOBS.indexPageTopics / 10), Math.ceil(KNOBS.indexPageTopics / shards.length));
   let from: string | null = first ?? (compareNames(after, begin) < 0 ? begin : afterName(after));
   if (engine.env.isTenantActive?.()) await commits.flushSoon();
   else commits.flush();
   while (from?.startsWith(begin)) {
     const start: string = from;
-    const read = (shard: number) =>
-      store.readActive(shard, lanesIn(lanes & (state.prefixes.rootOf(shard)?.lanes ?? 0)), start, limit);
+    const read = (shard: number) => readUsedLanes(engine, shard, lanes, start, limit);
     const { entries, next }: ActivePage = mergeActivePages(await Promise.all(shards.map(read)));
     const inRange: readonly ActiveEntry[] = entries.filter(({ topic }) => topic.startsWith(begin));
     yield inRange.slice(0, KNOBS.indexPageTopics);
@@ -51,6 +50,24 @@ export async function* activeEntries(
     await topicScan.pause(begin);
     // Aborts the listing on shutdown. It can take hours, and the server keeps its shards until all calls have ended.
     if (engine.scheduler.waiters.isStopped) throw new QueueError('shutting-down');
+  }
+}
+
+/**
+ * Reads one page of the given lanes, but skips those that the shard has never used. If the shard begins to use a lane
+ * during the read, the read is repeated: a topic that has moved to that lane would be missing.
+ */
+async function readUsedLanes(
+  { store, state }: ParkingContext,
+  shard: number,
+  lanes: number,
+  from: string,
+  limit: number,
+): Promise<ActivePage> {
+  const used = (): number => lanes & (state.prefixes.rootOf(shard)?.lanes ?? 0);
+  for (let covered = used(); ; covered |= used()) {
+    const page = await store.readActive(shard, lanesIn(covered), from, limit);
+    if ((used() & ~covered) === 0) return page;
   }
 }
 
