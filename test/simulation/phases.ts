@@ -100,7 +100,7 @@ export class Phases {
       return;
     }
     while (this.#faults.late > 0) await loop.sleep(100);
-    // Wait for the answers to slow commits.
+    // Waits for the store calls that a fault has hit. A new call could join such a read, and would share its error.
     await loop.sleep(this.#faults.inFlightUntil - loop.now);
     await servers.untilHealthy();
     stopCalling();

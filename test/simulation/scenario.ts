@@ -37,6 +37,7 @@ export type KeyspaceFault =
   | 'isolate'
   | 'outage'
   | 'no quorum'
+  | 'slow tables'
   | 'link'
   | 'partition'
   | 'flap'
@@ -139,6 +140,7 @@ export const SHARED_PROFILES: readonly Profile[] = ['restarts', 'moves', 'links'
 const LONG_PROFILES: readonly Profile[] = ['hours', 'days'];
 
 const KEYSPACE_FAULTS: Readonly<Partial<Record<Profile, readonly KeyspaceFault[]>>> = {
+  slow: ['slow tables', 'slow tables', 'slow tables', 'stop'],
   unavailable: ['isolate', 'isolate', 'outage', 'no quorum'],
   crashes: ['kill', 'power cut'],
   restarts: ['stop', 'stop', 'join'],

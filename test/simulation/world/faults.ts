@@ -75,7 +75,7 @@ export class Faults {
   calls = 0;
   readonly counts: FaultCounts = {};
   #outageUntil = 0;
-  /** The simulation time at which the last commit that has reached the store will be answered. */
+  /** The simulation time at which the last slow or failing store call will end. */
   inFlightUntil = 0;
   /** The number of timed-out writes that will still be applied. */
   late = 0;

@@ -27,6 +27,8 @@ export class SimulatedCassandra {
   readonly outages = new Map<ServerProcess | null, Outage>();
   /** How requests fail for a partition without a quorum. `silent`: the nodes have not noticed the lost replicas yet. */
   noQuorum: Outage = 'refused';
+  /** The probability that a request to a table takes seconds, while other tables answer at once. */
+  readonly slowTables = new Map<WideTable, number>();
   /** Listeners that run just before a server sends a request. `proposal` has the mutations of a conditional write. */
   readonly beforeRequest = new Set<(sender: ServerProcess, proposal?: readonly ConditionalMutation[]) => void>();
   readonly #onApplied: Options['onApplied'];

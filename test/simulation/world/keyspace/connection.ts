@@ -10,6 +10,7 @@ import type {
   RowsQuery,
   ScanQuery,
   WideColumnDatabase,
+  WideTable,
 } from '../../../../src/storage/cassandra/wide-column.ts';
 import {
   PartitionTimeoutError,
@@ -24,6 +25,8 @@ import type { SimulatedCassandra } from './cassandra.ts';
 const REQUEST_MS = 6_000;
 /** A request that takes longer counts as a fault. */
 const SLOW_MS = 50;
+/** The longest extra latency of a request to a slow table. */
+const SLOW_TABLE_MS = 3_500;
 
 /** A request has timed out. The database may have executed it, or may execute it later. */
 class TimeoutError extends StoreUnavailableError {}
@@ -46,21 +49,21 @@ export class SimulatedConnection implements WideColumnDatabase {
   }
 
   async read(query: RowsQuery): Promise<readonly Cells[]> {
-    if (query.serial) await this.#request(false, () => this.#cassandra.finishProposals(query.table));
-    return this.#readPages(this.#cassandra.data.read(query));
+    if (query.serial) await this.#request(query.table, false, () => this.#cassandra.finishProposals(query.table));
+    return this.#readPages(query.table, this.#cassandra.data.read(query));
   }
 
   readRange(query: RangeQuery): Promise<readonly Cells[]> {
-    return this.#readPages(this.#cassandra.data.readRange(query));
+    return this.#readPages(query.table, this.#cassandra.data.readRange(query));
   }
 
   scan(query: ScanQuery): Promise<readonly Cells[]> {
-    return this.#readPages(this.#cassandra.data.scan(query));
+    return this.#readPages(query.table, this.#cassandra.data.scan(query));
   }
 
   write(mutations: readonly Mutation[]): Promise<void> {
     const { data, faults } = this.#cassandra;
-    return this.#request(true, (isAnswered) => {
+    return this.#request(mutations[0]!.table, true, (isAnswered) => {
       // A batch that times out may reach only some of its partitions.
       if (!data.write(mutations, () => isAnswered || faults.random.chance(0.7)))
         throw new PartitionUnavailableError('no quorum');
@@ -70,7 +73,7 @@ export class SimulatedConnection implements WideColumnDatabase {
   async writeIf(mutations: readonly ConditionalMutation[]): Promise<Outcome> {
     try {
       const run = (): boolean => this.#cassandra.writeIf(this.#process, mutations);
-      return { kind: (await this.#request(true, run, mutations)) ? 'applied' : 'refused' };
+      return { kind: (await this.#request(mutations[0]!.table, true, run, mutations)) ? 'applied' : 'refused' };
     } catch (error) {
       if (error instanceof TimeoutError) return { kind: 'unknown', error };
       throw error;
@@ -80,7 +83,7 @@ export class SimulatedConnection implements WideColumnDatabase {
   async readClocks(): Promise<readonly ClockReading[]> {
     const { monotonic } = this.#process.environment;
     const sentAt = monotonic();
-    const { times, readAt } = await this.#request(false, () => ({
+    const { times, readAt } = await this.#request(null, false, () => ({
       times: this.#cassandra.clocks(),
       readAt: monotonic(),
     }));
@@ -95,9 +98,9 @@ export class SimulatedConnection implements WideColumnDatabase {
     this.isClosed = true;
   }
 
-  async #readPages(pages: Pages): Promise<readonly Cells[]> {
+  async #readPages(table: WideTable, pages: Pages): Promise<readonly Cells[]> {
     for (let rows: readonly Cells[] = []; ; ) {
-      const { value, done } = await this.#request(false, () => pages.next());
+      const { value, done } = await this.#request(table, false, () => pages.next());
       rows = rows.length === 0 ? value : [...rows, ...value];
       if (done) return rows;
     }
@@ -109,6 +112,7 @@ export class SimulatedConnection implements WideColumnDatabase {
    * @param proposal the mutations of a conditional write
    */
   #request<T>(
+    table: WideTable | null,
     isWrite: boolean,
     run: (isAnswered: boolean) => T,
     proposal?: readonly ConditionalMutation[],
@@ -119,19 +123,19 @@ export class SimulatedConnection implements WideColumnDatabase {
       if (this.isClosed) throw new StoreUnavailableError(`${this.name} is closed`);
       for (const listener of cassandra.beforeRequest) listener(process, proposal);
       if (!process.alive) return;
-      if (process.paused) return process.receive(() => resolve(this.#request(isWrite, run, proposal)));
+      if (process.paused) return process.receive(() => resolve(this.#request(table, isWrite, run, proposal)));
       faults.calls++;
       const outage = cassandra.outageFor(process);
       const fault = outage === null ? faults.draw(isWrite) : outage === 'refused' ? 'unavailable' : this.#drawSilence();
-      const [thereMs, backMs] = [faults.delay(), faults.delay()];
+      const [thereMs, backMs] = this.#drawLatency(table);
       if (fault === 'crash-before') return faults.crash(process, 0);
       if (fault === 'crash-after') faults.crash(process, faults.random.between(0, 2 * thereMs));
       const fail = (ms: number, error: Error): void => {
-        process.faultPeriods.add('database', ms);
+        this.#recordFault(ms);
         process.after(ms, () => reject(error));
       };
       if (fault === 'none' || fault === 'crash-after') {
-        if (thereMs + backMs > SLOW_MS) process.faultPeriods.add('database', thereMs + backMs);
+        if (thereMs + backMs > SLOW_MS) this.#recordFault(thereMs + backMs);
         loop.after(thereMs, () => {
           try {
             const value = run(true);
@@ -161,6 +165,22 @@ export class SimulatedConnection implements WideColumnDatabase {
       const laterMs = fault === 'unknown-after' ? 0 : timeoutMs + faults.random.exponential(faults.rates.laterMs);
       cassandra.executeLate(thereMs + laterMs, () => run(false), proposal?.[0]?.table);
     });
+  }
+
+  #drawLatency(table: WideTable | null): [thereMs: number, backMs: number] {
+    const { faults, slowTables } = this.#cassandra;
+    const [thereMs, backMs] = [faults.delay(), faults.delay()];
+    const probability = table === null ? undefined : slowTables.get(table);
+    if (probability === undefined || !faults.random.chance(probability)) return [thereMs, backMs];
+    const extraMs = faults.random.between(0, SLOW_TABLE_MS);
+    return faults.random.chance(0.5) ? [thereMs + extraMs, backMs] : [thereMs, backMs + extraMs];
+  }
+
+  /** Records that a slow or failing request will end in `ms`. */
+  #recordFault(ms: number): void {
+    const { faults, loop } = this.#cassandra;
+    this.#process.faultPeriods.add('database', ms);
+    faults.inFlightUntil = Math.max(faults.inFlightUntil, loop.now + ms);
   }
 
   /** Draws the fate of a request over a silent link: it is lost, its answer is lost, or it arrives late. */

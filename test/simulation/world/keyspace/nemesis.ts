@@ -1,7 +1,7 @@
 /** The nemesis injects the faults that only several servers on a shared database can have. The name is Jepsen's. */
 
 import type { ConditionalMutation } from '../../../../src/storage/cassandra/wide-column.ts';
-import { JOURNAL, SHARD } from '../../../../src/storage/cassandra/wide-tables.ts';
+import { JOURNAL, SHARD, WIDE_TABLES } from '../../../../src/storage/cassandra/wide-tables.ts';
 import type { Random } from '../../random.ts';
 import type { KeyspaceFault } from '../../scenario.ts';
 import type { DeploymentContext } from '../context.ts';
@@ -56,7 +56,7 @@ export class Nemesis {
   async #run(fault: KeyspaceFault, injection: Injection): Promise<void> {
     const { servers, random, target, ms } = injection;
     const { loop } = this.#context;
-    const { outages, data, clockErrors } = this.#cassandra;
+    const { outages, data, clockErrors, slowTables } = this.#cassandra;
     const others = servers.running.filter((server) => server !== target);
     switch (fault) {
       case 'kill':
@@ -82,6 +82,10 @@ export class Nemesis {
         data.hasQuorum = () => true;
         return;
       }
+      case 'slow tables':
+        for (const table of WIDE_TABLES) if (random.chance(0.25)) slowTables.set(table, random.pick([0.2, 0.8]));
+        await loop.sleep(ms);
+        return slowTables.clear();
       case 'link':
         return this.#breakLinks(
           others.slice(0, 1).map((other) => [target, other]),
