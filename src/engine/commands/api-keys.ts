@@ -12,23 +12,31 @@ export const KEYS_VERSION = { id: '' };
 const withApiErrors = <T>(call: () => Promise<T>): Promise<T> =>
   call().catch((error: unknown) => Promise.reject(toQueueError(error)));
 
-export async function keysIn(store: Pick<Store, 'readPage' | 'shards'>): Promise<readonly KeyRow[]> {
+export async function keysIn(
+  store: Pick<Store, 'readPage' | 'shards'>,
+  afterPage?: () => Promise<unknown>,
+): Promise<readonly KeyRow[]> {
   const keys: KeyRow[] = [];
   for await (const page of pagesOf(store, 'apiKey')) {
     for (const { id, value } of page) if (id !== KEYS_VERSION.id) keys.push(JSON.parse(value) as KeyRow);
+    await afterPage?.();
   }
   return keys;
 }
 
 export function apiKeys(engine: Engine): KeyStore {
   const { state, store } = engine;
-  const readVersion = () => engine.execute(() => state.get('apiKey', KEYS_VERSION)?.version ?? 0);
+  const latestVersion = (): number => state.get('apiKey', KEYS_VERSION)?.version ?? 0;
+  const readVersion = () => engine.execute(latestVersion);
   return {
     readKeysVersion: () => withApiErrors(readVersion),
     readKeys: () =>
       withApiErrors(async (): Promise<StoredKeys> => {
         const version = await readVersion();
-        return { version, keys: await keysIn(store) };
+        // A page may show a change that is not durable yet, so this waits for its commit. If the store refused that
+        // commit, the version would stay the same, and a keyring would never reload the wrong key.
+        const confirm = () => engine.execute(latestVersion, (latest) => latest !== version);
+        return { version, keys: await keysIn(store, confirm) };
       }),
     changeKeys: ({ expect, put, drop }: KeysChange) =>
       withApiErrors(() =>
