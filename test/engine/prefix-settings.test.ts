@@ -1,8 +1,11 @@
 /** All servers follow the settings of prefixes, and release those that are empty. */
 import { expect, onTestFinished, test, vi } from 'vitest';
+import { silentLogger } from '../../src/api/logger.ts';
 import { KNOBS } from '../../src/core/knobs.ts';
 import { FREE_SLOT, PREFIXES_VERSION } from '../../src/engine/state/prefix-slots.ts';
+import { deferred } from '../../src/engine/util/deferred.ts';
 import type { MemoryStore } from '../../src/storage/memory.ts';
+import { StoreUnavailableError } from '../../src/storage/store.ts';
 import type { PrefixRow } from '../../src/storage/tables.ts';
 import { put } from '../storage/rows.ts';
 import { Server, started } from './support/server.ts';
@@ -106,4 +109,25 @@ test('a new owner builds on the last change of its predecessor, which it has not
   await owner.pause('q/*');
   expect((await owner.configure('p/*', { weight: 2 })).settings).toMatchObject({ paused: true, weight: 2 });
   expect(await prefixesIn(ownerStore)).toEqual(['p/*', 'q/*']);
+});
+
+test('a refresh finds a change that has the same version as one that was rolled back', async () => {
+  const { server, queue, store } = await started();
+  const refusal = deferred<void>();
+  const commit = vi.spyOn(store, 'commit').mockReturnValueOnce(refusal.promise);
+  const configuring = queue.configure('p/*', { weight: 3 });
+  await server.settle();
+  const [changes] = commit.mock.calls[0]!;
+  // Reads see the commit in flight.
+  vi.spyOn(store, 'read').mockResolvedValueOnce([{ ...FREE_SLOT, ...PREFIXES_VERSION, version: 1 }]);
+  vi.spyOn(store, 'readPage').mockResolvedValueOnce(changes.map(({ after }) => after as PrefixRow));
+  await queue.refreshPrefixes(silentLogger);
+  refusal.reject(new StoreUnavailableError('no quorum'));
+  await expect(configuring).rejects.toMatchObject({ code: 'store-unavailable' });
+
+  // Another server makes the change.
+  server.tables.apply(changes);
+  await queue.refreshPrefixes(silentLogger);
+  await queue.enqueue(TOPIC, { payload: 1 });
+  expect((await queue.topic(TOPIC)).settings.weight).toBe(3);
 });
