@@ -335,6 +335,15 @@ describe('Q5: ready tasks are delivered', () => {
   ])('%s', (_, story) => {
     expect(story.broken()).toEqual(['Q5']);
   });
+
+  test.each([
+    [3_500, []],
+    [2_000, ['Q5']],
+  ])('an empty lease at 3000 ms, beside a task that a server held until %i ms', (to, broken) => {
+    const story = completedAt(enqueued().lease(3_000, []), 4_000);
+    story.unseenLeases.push({ uid: id(1), from: 1_000, to });
+    expect(story.broken()).toEqual(broken);
+  });
 });
 
 test.each([

@@ -93,13 +93,19 @@ export function noMissedTasks(facts: Facts): readonly string[] {
     if (call.answer?.kind !== 'ok' || call.answer.value.length > 0) return [];
     // Skips the hoarder. Once its key holds its share of the leases (Q10), it may get nothing despite ready tasks.
     if (call.actor === 'hoarder') return [];
+    const ended = call.ended!;
+    const lastSecond = { began: { ...ended, at: ended.at - KNOWN_AFTER_MS }, ended };
     const missed = ready.find(
-      (one) => one.from + KNOWN_AFTER_MS < call.ended!.at && one.to > call.ended!.at && asksFor(facts, call, one),
+      (one) =>
+        one.from < lastSecond.began.at &&
+        one.to > ended.at &&
+        asksFor(facts, call, one) &&
+        !wasLeasedUnseen(facts, one.task.id, lastSecond),
     );
     if (missed === undefined) return [];
     const { task, from, why } = missed;
     return [
-      `Q5: ${name(call)} got nothing at ${call.ended!.at.toFixed(0)}, though ${task.id} of ${task.topic} was ready since ${from.toFixed(0)} (${why})`,
+      `Q5: ${name(call)} got nothing at ${ended.at.toFixed(0)}, though ${task.id} of ${task.topic} was ready since ${from.toFixed(0)} (${why})`,
     ];
   });
 }
