@@ -265,6 +265,8 @@ export const KNOBS = {
   chunkCharacters: 64 * KIB,
   /** The delay between a partition's change and its write. The write comes earlier if half of the journal is in use. */
   writeBehindMs: 1_000,
+  /** How long a conditional write is retried while Cassandra is unavailable. A commit is then rolled back. */
+  giveUpMs: 10_000,
   /** Backpressure: the server refuses new tasks while the row buffer holds more than this. */
   unwrittenBytes: 64 * MIB,
   /** The maximum number of rows in one batch of writes. */

@@ -6,18 +6,17 @@
  * resolves that. If the database refuses the repetition, a serial read tells whether the first attempt was applied.
  */
 import { backoffMs } from '../../core/backoff.ts';
+import { KNOBS } from '../../core/knobs.ts';
 import { pause } from '../../core/runtime.ts';
 import { StoreUnavailableError } from '../store.ts';
 import type { ConditionalMutation, Connection } from './wide-column.ts';
 
-/** How long a write is retried while Cassandra is unavailable. */
-const GIVE_UP_MS = 10_000;
 const RETRY = { backoffMs: 50, maxBackoffMs: 500 };
 
 /**
  * Sends a conditional write, and repeats it until its outcome is certain. That can take as long as an outage.
  * @param wasApplied runs if the database refuses a retry, and reads whether an earlier attempt was applied. Omit it if
- *   the write does no harm when applied late. The call then gives up after `GIVE_UP_MS`, even if the outcome is unknown
+ *   the write does no harm when applied late. The call then gives up after `giveUpMs`, even if the outcome is unknown
  * @returns whether the database applied the write
  * @throws StoreUnavailableError if it has given up, or if the connection was closed meanwhile
  */
@@ -40,7 +39,7 @@ export async function writeIf(
       database.warn({ err: outcome.error, attempt }, 'failed to learn the outcome of a conditional write; will retry');
     } catch (error) {
       if (!(error instanceof StoreUnavailableError) || database.isClosed) throw error;
-      if (!isUnknown && runtime.monotonic() - startedAt > GIVE_UP_MS) throw error;
+      if (!isUnknown && runtime.monotonic() - startedAt > KNOBS.giveUpMs) throw error;
       database.warn({ err: error, attempt }, 'failed to send a conditional write; will retry');
     }
   }

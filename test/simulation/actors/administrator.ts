@@ -60,15 +60,21 @@ export class Administrator extends Client<World> {
     this.violations.push(...faults);
   }
 
-  /** Checks that each server accepts a new key. Runs at the end. */
+  /** Checks that all servers list the same keys, and that each accepts a new key. Runs at the end. */
   async checkKey(): Promise<void> {
     const { servers, loop } = this.world;
+    // Compares first, because a new key makes each server reload all keys.
+    const differences = await loop.until(SETTINGS_MS, async () => {
+      const lists = await Promise.all(servers.running.map((one) => servers.direct(({ keys }) => keys.listKeys(), one)));
+      const states = lists.map(({ keys }) => keys.map(({ id, revokedAt }) => `${id} ${revokedAt}`).join());
+      return new Set(states).size > 1 ? ['keys: the servers list different keys'] : [];
+    });
     const { key } = await servers.direct((queue) => queue.keys.createKey({ name: 'last', roles: ['produce'] }));
     const faults = await loop.until(SETTINGS_MS, async () => {
       const rows = await Promise.all(servers.running.map((one) => servers.direct(({ keys }) => keys.check(key), one)));
       return rows.includes(null) ? ['keys: a server refuses a valid key'] : [];
     });
-    this.violations.push(...faults);
+    this.violations.push(...differences, ...faults);
   }
 
   #read() {

@@ -123,6 +123,7 @@ const SMALL: Readonly<Record<keyof Knobs, readonly number[]>> = {
   listedLaterMs: [100, 1_000],
   quickPages: [0, 1],
   journaledContentBytes: [500, 20_000],
+  giveUpMs: [0, 500],
 };
 
 /** Each knob with its first value in `SMALL`, which is usually the smallest. */

@@ -1,4 +1,4 @@
-/** A read of the store sees commits in flight. A keyring must not cache a revocation that Cassandra then refuses. */
+/** A read of the store sees commits in flight. A server must not cache a change that Cassandra then refuses. */
 import { afterEach, expect, test, vi } from 'vitest';
 import { StoreUnavailableError } from '../../src/storage/store.ts';
 import { inCluster } from './story.ts';
@@ -7,8 +7,8 @@ import { SimulatedConnection } from './world/keyspace/connection.ts';
 
 afterEach(() => vi.restoreAllMocks());
 
-/** Makes Cassandra refuse all commits for 11 s, starting with the first revocation. Reads of pages take 20 ms. */
-function refuseRevocation(loop: EventLoop): void {
+/** Makes Cassandra refuse all commits for 11 s, from the first that contains `text`. Reads of pages take 20 ms. */
+function refuseCommit(loop: EventLoop, text: string): void {
   const { readRange, writeIf } = SimulatedConnection.prototype;
   vi.spyOn(SimulatedConnection.prototype, 'readRange').mockImplementation(async function (
     this: SimulatedConnection,
@@ -22,7 +22,7 @@ function refuseRevocation(loop: EventLoop): void {
     this: SimulatedConnection,
     mutations,
   ) {
-    if (JSON.stringify(mutations).includes('revokedAt')) refusesUntil ??= loop.now + 11_000;
+    if (JSON.stringify(mutations).includes(text)) refusesUntil ??= loop.now + 11_000;
     if (loop.now < (refusesUntil ?? 0)) throw new StoreUnavailableError('no quorum');
     return writeIf.call(this, mutations);
   });
@@ -33,7 +33,7 @@ test('a server that loads the keys during a refused revocation does not list the
     const { id, key } = await queue.keys.createKey({ name: 'leaked', roles: ['produce'] });
     await servers.start(1);
     const { keys } = servers.running[1]!.queue;
-    refuseRevocation(loop);
+    refuseCommit(loop, 'revokedAt');
     const revoking = queue.keys.revokeKey(id).catch(({ code }) => code);
     await loop.sleep(10);
     await keys.check(key);
