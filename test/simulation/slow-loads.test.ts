@@ -5,9 +5,10 @@ import type { Knobs } from '../../src/core/knobs.ts';
 import { Engine } from '../../src/engine/engine.ts';
 import { withReserved } from '../../src/engine/state/read-budget.ts';
 import { Residents } from '../../src/engine/state/residents.ts';
+import { ACTIVE, WAKE } from '../../src/storage/cassandra/wide-tables.ts';
 import { fill, MINUTE, namesOf, work } from '../engine/support/parking.ts';
 import { releaseAll } from '../support/queue.ts';
-import { inCluster } from './story.ts';
+import { inCluster, ROOMY } from './story.ts';
 import type { EventLoop } from './world/event-loop.ts';
 import { setKnobs } from './world/knobs.ts';
 
@@ -68,4 +69,22 @@ test('a call that waits for memory between a slow load and a read of large rows 
     return loop.within(10_000, queue.lease({ topics: ['slow'] }));
   }, knobs);
   expect(isAnswered).toBe(true);
+});
+
+test('`endLeases` does not succeed before a new owner has loaded all leases', () => {
+  setKnobs({ indexPageTopics: 1 });
+  return inCluster({ servers: 1, shards: 2, ...ROOMY }, async ({ queue, loop, servers, cassandra: { slowTables } }) => {
+    await fill(queue, namesOf('t/', 200));
+    expect(await queue.lease({ max: 200, leaseMs: 10 * MINUTE, worker: 'dead' })).toHaveLength(200);
+    await servers.stopAll();
+    slowTables.set(WAKE, 1).set(ACTIVE, 1);
+    await servers.start(1);
+    const next = servers.running[0]!.queue;
+    await expect(next.endLeases('dead')).rejects.toMatchObject({ code: 'busy' });
+    slowTables.clear();
+    await loop.sleep(MINUTE);
+    await next.endLeases('dead');
+    await loop.sleep(5_000);
+    expect((await next.topic('t/*')).counts.leased).toBe(0);
+  });
 });

@@ -32,6 +32,8 @@ interface Context extends ParkingContext {
 }
 
 interface ShardTimers {
+  /** When this server began to serve the shard. */
+  readonly enteredAt: number;
   /** The first timer that was not read yet. */
   position: TimerEntry;
   /** The time of the first timer whose topic could not be loaded. Infinity: there is none. */
@@ -67,6 +69,8 @@ function loadedUpTo({ position, skippedAt, loading }: ShardTimers): number {
 
 const hasSkipped = ({ skippedAt, loading }: ShardTimers): boolean => skippedAt !== NEVER || loading.size > 0;
 
+const isLagging = (timers: ShardTimers): boolean => timers.isBehind || hasSkipped(timers);
+
 export class TimerReader {
   readonly #engine: Context;
   readonly #shards = new Map<number, ShardTimers>();
@@ -83,9 +87,10 @@ export class TimerReader {
 
   /** Begins to serve a shard. The caller must run the first `step`. @param from the shard's `timersFrom` */
   enter(shard: number, from: number | null): void {
-    const position = { timerAt: from ?? this.#engine.env.now(), topic: '' };
+    const enteredAt = this.#engine.env.now();
     const timers = {
-      position,
+      enteredAt,
+      position: { timerAt: from ?? enteredAt, topic: '' },
       skippedAt: NEVER,
       returnAt: 0,
       loading: new Set<TimerEntry>(),
@@ -111,8 +116,13 @@ export class TimerReader {
 
   /** How long the oldest due timer has waited to be read, in milliseconds. */
   get lagMs(): number {
-    const behind = [...this.#shards.values()].filter((timers) => timers.isBehind || hasSkipped(timers));
+    const behind = [...this.#shards.values()].filter(isLagging);
     return Math.max(0, this.#engine.env.now() - Math.min(this.#pausedAt, ...behind.map(loadedUpTo)));
+  }
+
+  /** Whether topics that were due at a restart or takeover are still not loaded. They may have leases. */
+  get isRecovering(): boolean {
+    return [...this.#shards.values()].some((timers) => isLagging(timers) && loadedUpTo(timers) <= timers.enteredAt);
   }
 
   /** Notes that a due step must wait. `lagMs` includes that wait, which ends with the next step. */

@@ -2,6 +2,7 @@
 
 import type { LeaseInfo, WorkerInfo, WorkerList } from '../../api/queue.ts';
 import { mayUse } from '../../core/api-key.ts';
+import { QueueError } from '../../core/errors.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { keyOfLease } from '../../core/lease-token.ts';
 import type { TaskRow } from '../../storage/tables.ts';
@@ -105,18 +106,24 @@ export const workers = (engine: Engine): Promise<WorkerList> =>
     return mergeWorkers([{ workers: entries, leases: oldest }]);
   });
 
-/** Expires all leases of a worker now. @param leasedUntil spares the leases that began after this time */
+/**
+ * Expires all leases of a worker now.
+ * @param leasedUntil spares the leases that began after this time
+ * @throws QueueError `busy` if some leases may not be loaded yet. It has then expired the others
+ */
 export async function endLeases(
   engine: Engine,
   worker: string,
   only: readonly string[] | null,
   leasedUntil = Number.POSITIVE_INFINITY,
 ): Promise<void> {
+  const { isRecovering } = engine.timerReader;
   const leased: Lease[] = [];
   await eachLease(engine, (lease) => {
     if (lease.worker === worker && (only === null || mayUse(only, lease.topic))) leased.push(lease);
   });
   await expireLeases(engine, leased, (row) => row.worker === worker && row.leasedAt! <= leasedUntil);
+  if (isRecovering) throw new QueueError('busy', 'The server is still loading the leases of its topics. Try again.');
 }
 
 /** Expires all leases of these API keys now. */

@@ -1,6 +1,6 @@
 import { isDeepStrictEqual } from 'node:util';
 import type { LeasedTask, SettingsPatch } from '../../../src/api/queue.ts';
-import type { QueueError } from '../../../src/core/errors.ts';
+import { nullIf } from '../../../src/core/errors.ts';
 import { type Deployment, RETENTION_MS } from '../world/deployment.ts';
 import type { ServerQueue } from '../world/servers.ts';
 import { Client, type World } from './client.ts';
@@ -64,7 +64,7 @@ export class Tenant extends Client<World> {
       await this.#expect("the owner's answer", true, async (queue) => {
         const tasks = await (queue.onBehalfOf?.(key) ?? queue)
           .lease({ topics: [topic], max: 100, key })
-          .catch((error: QueueError) => (error.code === 'busy' ? null : Promise.reject(error)));
+          .catch(nullIf('busy'));
         ack.push(...(tasks ?? []).map(({ leaseId }) => ({ leaseId })));
         return tasks?.length !== 0;
       });
@@ -116,7 +116,7 @@ export class Tenant extends Client<World> {
     await this.#mayKill();
     // `endLeases` spares leases that began after the call. The sleep outlasts the difference between two clocks.
     await this.sleep(deployment.clockErrorMs + 1);
-    await this.#ask((queue) => queue.endLeases('dead'));
+    await this.#expect('endLeases', undefined, (queue) => queue.endLeases('dead').catch(nullIf('busy')));
     await this.#expect('the remaining leases', 1, async (queue) => (await queue.topic(ALL)).counts.leased);
     await this.#ask((queue) => queue.purge(ALL));
   }
