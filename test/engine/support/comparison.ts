@@ -11,7 +11,10 @@ import { Reference, SETTINGS, type Task } from './reference.ts';
 export const COMPARED_PREFIX = 'reference/';
 
 /** The weights of the calls that change the queue. */
-export const CHANGES = { enqueue: 20, lease: 20, settle: 20, cancel: 4, reschedule: 7, redrive: 6, purge: 1 };
+export const CHANGES = {
+  ...{ enqueue: 20, lease: 20, settle: 20 },
+  ...{ cancel: 3, cancelTasks: 2, reschedule: 7, redrive: 6, purge: 1 },
+};
 
 export interface Compared {
   ask<T>(invoke: (queue: Queue) => Promise<T>): Promise<T>;
@@ -26,6 +29,8 @@ export interface Compared {
   readonly unitMs: number;
   readonly order: { readonly ordered: boolean; readonly stopAtDead: boolean };
 }
+
+const ON_DUPLICATE = ['keep', 'again', 'replace', 'replace', 'debounce', 'debounce'] as const;
 
 const codeOf = (error: QueueError) => error.code ?? Promise.reject(error);
 const outcomeOf = (call: Promise<unknown>): Promise<string> => call.then(() => 'ok', codeOf);
@@ -57,18 +62,7 @@ export class Comparison {
   }
 
   async enqueue(): Promise<void> {
-    const inputs = Array.from(
-      { length: this.#random.pick([1, 1, 3]) },
-      (): TaskInput => ({
-        payload: this.#payload(),
-        onDuplicate: this.#random.pick(['keep', 'again', 'replace', 'replace'] as const),
-        ...this.#maybe(0.8, 'messageId', ['a', 'b', 'c', 'd', 'é']),
-        ...this.#maybe(0.3, 'priority', [0, 9]),
-        ...this.#maybe(0.3, 'delayMs', [0, 5_000, 30_000, 200_000].map(this.#inUnits)),
-        ...this.#maybe(0.4, 'ttlMs', [10_000, 60_000, 600_000].map(this.#inUnits)),
-        ...this.#maybe(0.3, 'maxAttempts', [1, 2]),
-      }),
-    ).map((input): TaskInput => (input.messageId === undefined ? { ...input, onDuplicate: 'keep' } : input));
+    const inputs = Array.from({ length: this.#random.pick([1, 1, 3]) }, () => this.#input());
     const results = await this.#target.ask((queue) => queue.enqueue(this.topic, inputs));
     for (const [index, result] of results.entries()) {
       if (result.id === null && result.code === 'store-full' && this.#target.mayBeFull) continue;
@@ -119,6 +113,15 @@ export class Comparison {
       const outcome = await outcomeOf(this.#target.ask((queue) => queue.cancel(this.topic, task.id)));
       equal(outcome, this.reference.cancel(task));
     }
+  }
+
+  async cancelTasks(): Promise<void> {
+    const tasks = [...this.#some(), ...this.#some()];
+    if (tasks.length === 0) return;
+    const ids = tasks.map(({ id }) => id);
+    const { cancelled, refused } = await this.#target.ask((queue) => queue.cancelTasks(this.topic, { ids }));
+    const codes = tasks.map((task) => this.reference.cancel(task)).filter((outcome) => outcome !== 'ok');
+    equal([cancelled, refused.map(({ code }) => code)], [ids.length - codes.length, codes]);
   }
 
   async reschedule(): Promise<void> {
@@ -181,6 +184,21 @@ export class Comparison {
     const expiry = expiresAt && Math.floor((expiresAt - this.#target.startsAt) / this.#target.unitMs);
     return JSON.stringify({ id, state, priority, attempt, maxAttempts, expiry, payload }).replace(/字+/, '…');
   };
+
+  #input(): TaskInput {
+    const { messageId } = this.#maybe(0.8, 'messageId', ['a', 'b', 'c', 'd', 'é']);
+    // A task that waits for a running one gets no time to live, because no timer ends it before that task has ended.
+    const ttlChance = this.reference.runningWith(messageId) === null ? 0.4 : 0;
+    return {
+      payload: this.#payload(),
+      ...(messageId !== undefined && { messageId, onDuplicate: this.#random.pick(ON_DUPLICATE) }),
+      ...this.#maybe(0.3, 'priority', [0, 9]),
+      ...this.#maybe(0.3, 'delayMs', [0, 5_000, 30_000, 200_000].map(this.#inUnits)),
+      ...this.#maybe(0.2, 'maxDelayMs', [0, 8_000, 50_000].map(this.#inUnits)),
+      ...this.#maybe(ttlChance, 'ttlMs', [10_000, 60_000, 600_000].map(this.#inUnits)),
+      ...this.#maybe(0.3, 'maxAttempts', [1, 2]),
+    };
+  }
 
   /** Picks one of the latest tasks. Returns an empty list if there is no task. */
   #some(): readonly Task[] {

@@ -23,6 +23,7 @@ export interface Task {
   priority: number;
   attempt: number;
   maxAttempts: number;
+  readonly enqueuedAt: number;
   expiresAt: number | null;
   /** The deadline of the current state: the end of the task's delay, lease or retention. */
   until: number;
@@ -33,7 +34,11 @@ export interface Task {
   /** Whether the task was leased at least once at its current position. */
   hasBegun: boolean;
   isReplaced: boolean;
+  /** An earlier task with the same message id, which must end before this one becomes ready. */
+  heldBy: Task | null;
 }
+
+const isTooLate = (dueAt: number, expiresAt: number | null): boolean => expiresAt !== null && dueAt >= expiresAt;
 
 export class Reference {
   readonly tasks: Task[] = [];
@@ -55,33 +60,49 @@ export class Reference {
     return task.settledAt === null || task.until > this.now;
   }
 
+  /** Returns the task that a new or replaced task with this message id could have to wait for. */
+  runningWith(messageId: string | undefined): Task | null {
+    const owner = this.#owners.get(messageId!);
+    return owner?.state === 'leased' ? owner : (owner?.heldBy ?? null);
+  }
+
   /** @returns the outcome, and the task that now owns the message id */
   enqueue(input: TaskInput): readonly [outcome: string, task?: Task] {
     const { payload, priority = 5, messageId = null, maxAttempts = SETTINGS.maxAttempts, onDuplicate } = input;
     const expiresAt = input.ttlMs === undefined ? null : this.now + input.ttlMs;
-    const isTooLate = (dueAt: number | null) => dueAt !== null && expiresAt !== null && dueAt >= expiresAt;
-    let dueAt = input.delayMs ? this.now + input.delayMs : null;
-    if (isTooLate(dueAt)) return ['invalid-input'];
+    const dueAt = this.now + Math.min(input.delayMs ?? 0, input.maxDelayMs ?? Number.POSITIVE_INFINITY);
+    if (isTooLate(dueAt, expiresAt)) return ['invalid-input'];
     const owner = this.#owners.get(messageId!);
-    if (owner?.settledAt === null && onDuplicate === 'replace' && owner.state !== 'leased') {
-      if (owner.state === 'delayed' && input.delayMs === undefined) dueAt = owner.until;
-      if (isTooLate(dueAt)) return ['invalid-input'];
-      this.#move(Object.assign(owner, { payload, priority, expiresAt, progress: null }), dueAt);
-      return ['replaced', owner];
-    }
-    if (owner?.settledAt === null) return ['known', owner];
-    if (owner && onDuplicate !== 'again' && this.now < owner.settledAt! + SETTINGS.dedupWindowMs)
+    const isDebounced = onDuplicate === 'debounce';
+    if (owner?.settledAt === null) {
+      if (owner.state !== 'leased' && (isDebounced || onDuplicate === 'replace')) {
+        const newDueAt = this.#dueAfterReplacement(owner, input);
+        if (isTooLate(newDueAt, expiresAt)) return ['invalid-input'];
+        this.#move(Object.assign(owner, { payload, priority, expiresAt, progress: null }), newDueAt);
+        return ['replaced', owner];
+      }
+      if (!isDebounced) return ['known', owner];
+    } else if (owner && onDuplicate !== 'again' && !isDebounced && this.now < owner.settledAt + SETTINGS.dedupWindowMs)
       return ['settled', owner];
     if (this.in('ready', 'delayed').length >= SETTINGS.maxWaiting) return ['topic-full'];
     if (owner) owner.isReplaced = true;
     const task: Task = {
       ...{ id: '', messageId, state: 'ready', payload, priority, attempt: 0, maxAttempts, expiresAt, until: 0 },
       ...{ progress: null, settledAt: null, position: ++this.#positions, hasBegun: false, isReplaced: false },
+      ...{ enqueuedAt: this.now, heldBy: this.runningWith(input.messageId) },
     };
     this.#move(task, dueAt);
     this.tasks.push(task);
     if (messageId !== null) this.#owners.set(messageId, task);
     return ['new', task];
+  }
+
+  #dueAfterReplacement(task: Task, { delayMs, maxDelayMs, onDuplicate }: TaskInput): number {
+    const current = task.state === 'delayed' ? task.until : this.now;
+    const asked = delayMs === undefined ? current : this.now + delayMs;
+    const capped = Math.min(asked, task.enqueuedAt + (maxDelayMs ?? Number.POSITIVE_INFINITY));
+    // A debounce never shortens a back-off.
+    return onDuplicate === 'debounce' && task.attempt > 0 ? Math.max(current, capped) : capped;
   }
 
   /** Returns the tasks that the next lease may return. */
@@ -112,6 +133,10 @@ export class Reference {
   end(task: Task, state: TaskState): void {
     const until = this.now + (state === 'dead' ? SETTINGS.deadRetentionMs : SETTINGS.retentionMs);
     Object.assign(task, { state, until, settledAt: task.settledAt ?? this.now });
+    for (const held of this.tasks.filter(({ heldBy }) => heldBy === task)) {
+      held.heldBy = null;
+      if (held.state === 'delayed') this.#move(held, held.until);
+    }
   }
 
   cancel(task: Task): string {
@@ -126,10 +151,10 @@ export class Reference {
     if (task.state === 'leased') return 'task-leased';
     if (task.settledAt !== null) return 'task-settled';
     const asked = change.delayMs === undefined ? null : this.now + change.delayMs;
-    if (asked !== null && task.expiresAt !== null && asked >= task.expiresAt) return 'invalid-input';
+    if (asked !== null && isTooLate(asked, task.expiresAt)) return 'invalid-input';
     const dueAt = asked ?? (task.state === 'delayed' ? task.until : this.now);
     task.priority = change.priority ?? task.priority;
-    this.#move(task, dueAt > this.now ? dueAt : null);
+    this.#move(task, dueAt);
     return 'ok';
   }
 
@@ -150,9 +175,9 @@ export class Reference {
 
   /** Advances the clock to `time`, and applies the due events in order. */
   goTo(time: number): void {
-    const timeOf = ({ state, until, expiresAt }: Task): number => {
+    const timeOf = ({ state, until, expiresAt, heldBy }: Task): number => {
       const expiry = expiresAt ?? Number.POSITIVE_INFINITY;
-      return state === 'ready' ? expiry : state === 'delayed' ? Math.min(until, expiry) : until;
+      return state === 'ready' || heldBy !== null ? expiry : state === 'delayed' ? Math.min(until, expiry) : until;
     };
     for (;;) {
       const [task] = this.in('ready', 'delayed', 'leased', 'dead').sort((a, b) => timeOf(a) - timeOf(b));
@@ -161,15 +186,15 @@ export class Reference {
       if (task.state === 'leased') this.fail(task, 0, false);
       else if (task.state === 'dead' || (task.expiresAt ?? Number.POSITIVE_INFINITY) <= this.now)
         this.end(task, 'expired');
-      else this.#move(task, null);
+      else this.#move(task, this.now);
     }
     this.now = time;
   }
 
   /** In an ordered topic, a task keeps its position once it was leased. A delayed task gets its position when it is due. */
-  #move(task: Task, dueAt: number | null): void {
+  #move(task: Task, dueAt: number): void {
     if (!this.#order.ordered) task.hasBegun = false;
     if (task.state === 'delayed' && !task.hasBegun) task.position = ++this.#positions;
-    Object.assign(task, dueAt === null ? { state: 'ready' } : { state: 'delayed', until: dueAt });
+    Object.assign(task, { state: dueAt > this.now || task.heldBy !== null ? 'delayed' : 'ready', until: dueAt });
   }
 }
