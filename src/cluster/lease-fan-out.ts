@@ -12,7 +12,7 @@ import { type Environment, whenOver, within } from '../api/environment.ts';
 import type { LeasedTask, LeaseRequest } from '../api/queue.ts';
 import { checkLease } from '../api/validate.ts';
 import { ALL_TIERS, ANSWER_BYTES, TIERS } from '../core/bounds.ts';
-import { type Payload, parsingBytes } from '../core/json.ts';
+import { heapBytesOf, type Payload, parsingBytes } from '../core/json.ts';
 import { KNOBS } from '../core/knobs.ts';
 import { PEER_TIMEOUT_MS } from './peer-client.ts';
 import { type Selection, Selections, type Watch, type WatchedPeer } from './ready-task-watch.ts';
@@ -128,7 +128,7 @@ export class LeaseFanOut {
     const isOver = () => signal?.aborted || isStopped();
     // Gives prefetch-only calls (`ahead` equals `max`) their own entry in `#rotations`. With a shared entry, server A
     // could get all normal calls, and B only prefetches. B's topics that forbid prefetching would then starve.
-    const key = request.ahead === (request.max ?? 1) ? `${selection.key} ahead` : selection.key;
+    const key = isPrefetchOnly(request) ? `${selection.key} ahead` : selection.key;
     for (;;) {
       const [{ isHere, others }, changes] = [this.#sourcesOf(request), this.#changes];
       // A watch can report a peer's new task late. So before a call returns empty, it asks all peers directly, unless:
@@ -193,6 +193,7 @@ export class LeaseFanOut {
     for (let tier = TIERS - 1; tier >= 0; tier--) {
       round.tier = tier;
       const withTasks = sources.map((source, index) => (ready[index]![tier] ? source : null));
+      const expected = ready.reduce((sum, counts) => sum + (counts[tier] ?? 0), round.tasks.length);
       for (const source of this.#rotate(round, withTasks)) {
         if (round.errors.has(source.name)) continue;
         // With `maxPerTopic`, leases from each server only once. A server applies the limit to each call separately, so
@@ -202,6 +203,9 @@ export class LeaseFanOut {
         if (await this.#takeFrom(round, source, { ...request, priorities: [tier] })) return;
         if (round.tasks.length > before) leasedFrom.add(source);
       }
+      // Stops if a server may have declined a task of this tier, because it is too large or must not be prefetched. The
+      // next call would take less urgent tasks of the same topic (Q7). Only a prefetch can decline its first task.
+      if (round.tasks.length < expected && (round.tasks.length > 0 || isPrefetchOnly(request))) return;
       // Stops if a server has not counted its tasks below this tier, because its count had reached `max`. Going on
       // could skip those tasks and break the priority order.
       // If the call has no task yet, starts again with fresh counts of the lower tiers.
@@ -248,7 +252,7 @@ export class LeaseFanOut {
     for (const [index, task] of tasks.entries()) {
       for (const part of partsOf(task)) {
         round.bytes += Buffer.byteLength(part);
-        round.heapBytes += part.length + parsingBytes(part);
+        round.heapBytes += heapBytesOf(part) + parsingBytes(part);
       }
       if (had > 0 && round.bytes > ANSWER_BYTES) {
         this.#release(round, tasks.slice(index));
@@ -311,6 +315,8 @@ const readyAt = async (source: Source, request: LeaseRequest): Promise<readonly 
 
 const fills = (counts: readonly number[], { max = 1 }: LeaseRequest): boolean =>
   counts.reduce((sum, count) => sum + count, 0) >= max;
+
+const isPrefetchOnly = ({ ahead, max = 1 }: LeaseRequest): boolean => ahead === max;
 
 const rotationOf = ({ selection, tier }: Round): string => `${selection}${tier ?? ''}`;
 

@@ -118,6 +118,22 @@ function faultOfObject(value: object): Fault | null {
 /** A payload as the store has it: JSON text or bytes. */
 export type Payload = string | Uint8Array;
 
+/** V8 stores a string with one byte per character, unless a character lies beyond Latin-1. Then all take two. */
+const TWO_BYTE = /[\u0100-\uffff]/;
+/** `heapBytesOf` does not search texts up to this length, because the fixed overhead of a row covers the error. */
+const SHORT_TEXT = 256;
+
+/** The memory that the characters or bytes of a value take. */
+export function heapBytesOf(value: Payload | null): number {
+  if (value === null) return 0;
+  return typeof value === 'string' && value.length > SHORT_TEXT && TWO_BYTE.test(value)
+    ? 2 * value.length
+    : value.length;
+}
+
+/** An upper bound for the memory of the strings in a JSON text. An escape such as `\u20ac` can double their size. */
+export const parsedStringBytes = (json: string): number => (json.includes('\\u') ? 2 * json.length : heapBytesOf(json));
+
 /** The estimated overhead of `JSON.parse` in bytes: per array or object, per further item, and per integer key. */
 const PARSED_BYTES = { container: 64, item: 24, integerKey: 320 };
 /** Matches an integer key such as `"34"`, also if escaped. It is costly, because V8 allocates that many array slots. */

@@ -1,7 +1,7 @@
-import { expect, test, vi } from 'vitest';
+import { describe, expect, test, vi } from 'vitest';
 import { CassandraStore } from '../../src/storage/cassandra/store.ts';
 import { ACTIVE } from '../../src/storage/cassandra/wide-tables.ts';
-import { inCluster } from './story.ts';
+import { inCluster, ROOMY } from './story.ts';
 import { tokenOfRow } from './wide-column/memory-database.ts';
 import { setKnobs } from './world/knobs.ts';
 
@@ -51,4 +51,22 @@ test("`order: 'priority'` does not block a server while the index of one priorit
     await loop.sleep(10_000);
     expect(await queue.lease({ order: 'priority', topics: ['b/*'], waitMs: 1_000 })).toHaveLength(1);
   });
+});
+
+const DECLINED = [
+  ['are too large for one answer', { payload: 'x'.repeat(1_000_000) }, 0],
+  ['must not be prefetched', { maxAttempts: 1 }, 9],
+] as const;
+
+describe.each([1, 2])('with %d servers', (count) => {
+  test.each(DECLINED)("`order: 'priority'` lets no task overtake urgent ones that %s", (_, urgent, ahead) =>
+    inCluster({ servers: count, shards: 2, ...ROOMY }, async ({ queue, loop }) => {
+      await queue.enqueue('a/0', Array(6).fill({ payload: 1, priority: 9, ...urgent }));
+      await queue.enqueueMany(tasksIn('a/', 6, 0));
+      await loop.sleep(1_000);
+      const leased = await queue.lease({ order: 'priority', max: 10, ahead });
+      expect(new Set(leased.map(({ priority }) => priority))).toEqual(new Set([9]));
+      if (ahead > 0) expect(await queue.lease({ order: 'priority', max: 10, ahead: 10 })).toEqual([]);
+    }),
+  );
 });

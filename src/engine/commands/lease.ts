@@ -59,6 +59,8 @@ interface Call {
   awaitsFeeder: boolean;
   /** Whether a topic was listed as ready, although its limits allow no lease. */
   hasMetBlocked: boolean;
+  /** Whether the call has declined a ready task, because it is too large for the answer or must not be prefetched. */
+  hasDeclined: boolean;
 }
 
 /** Replaces `ANSWER_BYTES` as the size limit of a lease call while `KNOBS.grantedBytes` is exceeded. */
@@ -92,6 +94,7 @@ export function lease(engine: Engine, asked: CheckedLease): readonly Grant[] | n
     expected: 0,
     awaitsFeeder: false,
     hasMetBlocked: false,
+    hasDeclined: false,
   };
   for (let width = request.max; ; width *= 4) {
     const mayHaveMore = (request.order === 'priority' ? takeByTier : takeInRounds)(engine, call, width);
@@ -204,6 +207,8 @@ function takeByTier(engine: Engine, call: Call, width: number): boolean {
       if (isFull(call)) break;
     }
     throwMisses(call);
+    // Less urgent tasks must not overtake a declined one. An empty long poll goes on, because no event would wake it.
+    if (call.hasDeclined && (call.tasks.length > 0 || request.waitMs === 0)) break;
     call.awaitsFeeder =
       !isFull(call) && (call.tasks.length > 0 || !isPrefetching(call)) && feeder.expectsMore(selection);
     if (call.awaitsFeeder) break;
@@ -277,9 +282,14 @@ function take(engine: Engine, call: Call, share: Share, logs: readonly Log[], li
       }
       if (isStale(topic, row, call.now)) endStale(engine, call, log, row.id);
       else {
-        if (isPrefetching(call) && !mayPrefetch(topic, row)) return;
         const bytes = leasedBytes(row);
-        if (call.tasks.length > 0 && call.bytes + bytes > call.maxBytes) return;
+        const isTooLarge = call.tasks.length > 0 && call.bytes + bytes > call.maxBytes;
+        if (isTooLarge || (isPrefetching(call) && !mayPrefetch(topic, row))) {
+          // Closes the topic for this call, so that no later task of it overtakes the declined one (Q7).
+          share.allowed = 0;
+          call.hasDeclined = true;
+          return;
+        }
         call.bytes += bytes;
         leaseTask(engine, call, log, row);
         share.count++;
