@@ -258,11 +258,9 @@ export class Feeder {
     if (tier >= TIERS || ready <= 0 || lane === null || scheduler.isBackingOff(topic)) return null;
     if (commits.isLate || scheduler.waiters.hasWoken || this.retryTimer.size > 0) return null;
     const isSearched = [...this.#searches].some(({ feed }) => topic.startsWith(feed.prefix));
-    for (const waiter of scheduler.waiters.of(topic)) {
-      const { tiers, names } = waiter.request;
-      if ((tiers?.has(lane) ?? true) && (!isSearched || names?.includes(topic))) return waiter;
-    }
-    return null;
+    const [waiter = null] = scheduler.waiters.of(topic, 1 << lane);
+    // Checks only the first waiter, because those that name the topic come first.
+    return !isSearched || waiter?.request.names?.includes(topic) ? waiter : null;
   }
 
   /**

@@ -48,6 +48,23 @@ interface WaiterEvents {
   undecided(topic: Topic, hasLeased: Promise<boolean>): void;
 }
 
+/** The waiters that name the same topic, or the same prefix. */
+type Group = ReadonlySet<Waiter>;
+
+/** The bit set of all tiers. */
+const ANY_TIER = (1 << TIERS) - 1;
+
+/** The tiers that a waiter asks for, as a bit set. */
+function tiersOf({ request: { tiers } }: Waiter): number {
+  if (tiers === null) return ANY_TIER;
+  let bits = 0;
+  for (const tier of tiers) bits |= 1 << tier;
+  return bits;
+}
+
+/** A bit beyond those of the tiers. In `#exhausted`, it says that all waiters of a group are woken. */
+const ALL_WOKEN = 1 << TIERS;
+
 export class LeaseWaiters {
   isStopped = false;
   readonly #all = new Set<Waiter>();
@@ -57,6 +74,13 @@ export class LeaseWaiters {
   readonly #woken = new Map<Waiter, Topic | null>();
   /** The waiters that the running `serve` has tried. No topic wakes them again during that run. */
   readonly #tried = new Set<Waiter>();
+  /**
+   * For each group, the bit set of the tiers for which it has no waiter left to wake. Without this cache, each of 1,000
+   * ready topics would walk over the same waiters (Q10). It is cleared whenever a waiter falls asleep.
+   */
+  readonly #exhausted = new Map<Group, number>();
+  /** Caches the bit set of the tiers that each group asks for. It is cleared whenever a waiter comes or goes. */
+  readonly #askedTiers = new Map<Group, number>();
   /** The topics to offer again at the end of a `serve` round. Offering after each waiter would take quadratic time. */
   #postponed: Set<Topic> | null = null;
   readonly #on: WaiterEvents;
@@ -79,6 +103,8 @@ export class LeaseWaiters {
 
   add(waiter: Waiter): void {
     this.#all.add(waiter);
+    this.#askedTiers.clear();
+    this.#exhausted.clear();
     for (const name of waiter.request.names ?? []) addTo(this.#byName, name, waiter);
     for (const prefix of minimalPrefixes(waiter.request.prefixes)) this.#byPrefix.add(prefix, waiter);
     if (this.isStopped) this.remove(waiter);
@@ -89,6 +115,7 @@ export class LeaseWaiters {
    */
   remove(waiter: Waiter): void {
     if (!this.#all.delete(waiter)) return;
+    this.#askedTiers.clear();
     for (const name of waiter.request.names ?? []) deleteFrom(this.#byName, name, waiter);
     for (const prefix of waiter.request.prefixes) this.#byPrefix.delete(prefix, waiter);
     const topic = this.#woken.get(waiter);
@@ -97,11 +124,16 @@ export class LeaseWaiters {
     if (topic != null && !this.isStopped) this.#on.offerAgain(topic);
   }
 
-  /** Yields the waiters that select a topic, by its name or by a prefix. */
-  *of(topic: string): Generator<Waiter> {
+  /**
+   * Yields the waiters that select a topic: first by its name, then by a prefix.
+   * @param tiers a bit set. Waiters that ask for none of these tiers are left out
+   */
+  *of(topic: string, tiers = ANY_TIER): Generator<Waiter> {
     const named = this.#byName.get(topic);
-    if (named !== undefined) yield* named;
-    for (const waiter of this.#byPrefix.of(topic)) if (!named?.has(waiter)) yield waiter;
+    for (const group of this.#groupsOf(topic)) {
+      if (tiers !== ANY_TIER && (this.#tiersAskedBy(group) & tiers) === 0) continue;
+      for (const waiter of group) if (tiersOf(waiter) & tiers && (group === named || !named?.has(waiter))) yield waiter;
+    }
   }
 
   /** Whether some waiter selects all topics that begin with this prefix. */
@@ -118,16 +150,20 @@ export class LeaseWaiters {
       this.#postponed.add(topic);
       return;
     }
+    const tiers = topic.readyTiers;
+    const groups = this.#unexhaustedGroupsOf(topic.name, tiers);
     let left = ready;
     for (const isPeer of [false, true]) {
-      for (const waiter of this.of(topic.name)) {
-        if (left <= 0) return;
-        if (waiter.isPeer !== isPeer || this.#woken.has(waiter) || this.#tried.has(waiter)) continue;
-        if (!topic.hasReady(waiter.request.tiers)) continue;
-        left -= Math.min(waiter.request.max, waiter.request.maxPerTopic);
-        this.#wake(waiter, topic);
-      }
+      for (const group of groups)
+        for (const waiter of group) {
+          if (left <= 0) return;
+          if (waiter.isPeer !== isPeer || this.#woken.has(waiter) || this.#tried.has(waiter)) continue;
+          if ((tiersOf(waiter) & tiers) === 0) continue;
+          left -= Math.min(waiter.request.max, waiter.request.maxPerTopic);
+          this.#wake(waiter, topic);
+        }
     }
+    this.#markExhausted(groups, tiers);
   }
 
   wakeAll(isAffected: (request: CheckedLease) => boolean = () => true): void {
@@ -135,9 +171,12 @@ export class LeaseWaiters {
   }
 
   /** Wakes all waiters that select a topic. Use it if the topic is not resident, so that its tasks are unknown. */
-  wakeFor(topic: string, isAffected: (request: CheckedLease) => boolean = () => true): void {
-    for (const waiter of this.of(topic))
-      if (isAffected(waiter.request)) this.#wake(waiter, this.#woken.get(waiter) ?? null);
+  wakeFor(topic: string, isAffected?: (request: CheckedLease) => boolean): void {
+    const groups = this.#unexhaustedGroupsOf(topic, ALL_WOKEN);
+    for (const group of groups)
+      for (const waiter of group)
+        if (isAffected?.(waiter.request) ?? true) this.#wake(waiter, this.#woken.get(waiter) ?? null);
+    if (isAffected === undefined) this.#markExhausted(groups, ALL_WOKEN);
   }
 
   /** Like `wakeFor`, but wakes only the first waiter. @returns whether there are more */
@@ -179,6 +218,7 @@ export class LeaseWaiters {
         }
         this.#woken.delete(waiter);
         this.#tried.add(waiter);
+        this.#exhausted.clear();
         const outcome = waiter.serve();
         if (outcome !== false) this.remove(waiter);
         if (topic === null) continue;
@@ -190,6 +230,27 @@ export class LeaseWaiters {
       for (const topic of postponed) this.#on.offerAgain(topic);
     }
     this.#tried.clear();
+    this.#exhausted.clear();
+  }
+
+  #groupsOf(topic: string): readonly Group[] {
+    const named = this.#byName.get(topic);
+    return named === undefined ? this.#byPrefix.setsOf(topic) : [named, ...this.#byPrefix.setsOf(topic)];
+  }
+
+  #tiersAskedBy(group: Group): number {
+    const tiers = this.#askedTiers.get(group) ?? [...group].reduce((all, waiter) => all | tiersOf(waiter), 0);
+    this.#askedTiers.set(group, tiers);
+    return tiers;
+  }
+
+  /** Returns the groups that select a topic, and may have a waiter to wake for one of these bits of `#exhausted`. */
+  #unexhaustedGroupsOf(topic: string, bits: number): readonly Group[] {
+    return this.#groupsOf(topic).filter((group) => (bits & ~(this.#exhausted.get(group) ?? 0)) !== 0);
+  }
+
+  #markExhausted(groups: readonly Group[], bits: number): void {
+    for (const group of groups) this.#exhausted.set(group, (this.#exhausted.get(group) ?? 0) | bits);
   }
 
   #wake(waiter: Waiter, topic: Topic | null): void {

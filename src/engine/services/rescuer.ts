@@ -208,9 +208,10 @@ export class Rescuer {
       ? feeder.hasPassedOver(topic.name, log, topic.shard)
       : !scheduler.readyTopics.has(topic);
     if (isMissed) return [symptom(null)];
-    const waiters = topic.isParked ? [feeder.strandedWaiter(topic.name, log)] : scheduler.waiters.of(topic.name);
-    for (const waiter of waiters) if (waiter !== null && topic.hasReady(waiter.request.tiers)) return [symptom(waiter)];
-    return [];
+    const [waiter] = topic.isParked
+      ? [feeder.strandedWaiter(topic.name, log)]
+      : scheduler.waiters.of(topic.name, topic.readyTiers);
+    return waiter != null && topic.hasReady(waiter.request.tiers) ? [symptom(waiter)] : [];
   }
 
   /** Finds an unfinished purge that no call or service is working on. */

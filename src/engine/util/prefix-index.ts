@@ -16,9 +16,17 @@ export class PrefixIndex<T> {
 
   /** Yields the values of all prefixes with which a name begins. */
   *of(name: string): Generator<T> {
+    for (const values of this.setsOf(name)) yield* values;
+  }
+
+  /** Like `of`, but returns the values of each prefix as a set. A set keeps its identity while it has values. */
+  setsOf(name: string): ReadonlySet<T>[] {
+    const sets: ReadonlySet<T>[] = [];
     for (const length of this.#lengths.keys()) {
-      if (length <= name.length) yield* this.#byPrefix.get(name.slice(0, length)) ?? [];
+      const values = length <= name.length ? this.#byPrefix.get(name.slice(0, length)) : undefined;
+      if (values !== undefined) sets.push(values);
     }
+    return sets;
   }
 
   #countLength({ length }: string, by: 1 | -1): void {
