@@ -123,3 +123,23 @@ it.skipIf(spawnSync('prlimit').error)('refuses writes on a full disk, says so, a
   await enqueue('later');
   expect((await call('/v1/leases', { max: 10 })).tasks).toMatchObject([{ payload: 'ready' }, { payload: 'later' }]);
 });
+
+it.each([
+  ['ASCII', 'e'],
+  ['text that takes two bytes a character', '€'],
+  ['such text in escapes', '\\u20ac'],
+])(
+  'survives many large enqueues of %s',
+  async (_, character) => {
+    const { call, url } = await spawnServer();
+    const body = `{"tasks":[${times(2, () => `{"payload":"${character}${'x'.repeat(1_000_000)}"}`)}]}`;
+    const request = { method: 'POST', headers: { 'content-type': 'application/json' }, body };
+    const enqueue = async () => (await fetch(`${url}/v1/topics/t/tasks`, request)).status;
+    const statuses = await Promise.all(times(30, enqueue));
+    expect(statuses).toEqual(Array(30).fill(SERVED_OR_BUSY));
+    const stored = statuses.filter((status) => status === 201).length;
+    expect(stored).toBeGreaterThan(0);
+    expect((await call('/v1/topics/t')).counts.ready).toBe(2 * stored);
+  },
+  60_000,
+);

@@ -1,4 +1,5 @@
 /** A cache entry is a row in memory, together with the state that the cache needs to commit it and to evict it. */
+import { heapBytesOf } from '../../core/json.ts';
 import type { Rows, Table } from '../../storage/tables.ts';
 import { inlineBytes } from './task-row.ts';
 
@@ -42,6 +43,6 @@ export function bytesOf({ row, name }: CacheEntry): number {
   // Counts a text key twice, because both `name` and the row's key columns hold a copy.
   const overhead = ROW_BYTES + (typeof name === 'string' ? 2 * name.length : 0);
   if (row === null) return overhead;
-  if (!('payload' in row)) return overhead + ('value' in row ? row.value.length : 0);
-  return overhead + ('uid' in row ? inlineBytes(row) : row.payload.length + (row.metadata?.length ?? 0));
+  if (!('payload' in row)) return overhead + ('value' in row ? heapBytesOf(row.value) : 0);
+  return overhead + ('uid' in row ? inlineBytes(row) : heapBytesOf(row.payload) + heapBytesOf(row.metadata));
 }

@@ -1,6 +1,6 @@
 /** Pure functions of a task's row: its stage, its next deadline, its size, and its next version. */
 import { DEAD_TIER } from '../../core/bounds.ts';
-import { parsingBytes } from '../../core/json.ts';
+import { heapBytesOf, parsingBytes } from '../../core/json.ts';
 import type { TopicSettings } from '../../core/settings.ts';
 import { COLUMNS } from '../../storage/row-accessors.ts';
 import { contentBytes, contentGrowth, type Task, type TaskRow } from '../../storage/tables.ts';
@@ -68,13 +68,13 @@ const textBytes = (text: string | null): number => (text === null ? 0 : Buffer.b
 
 /** The memory that the strings and bytes of a row take. Content in a row of its own does not count. */
 export const inlineBytes = ({ payload, metadata, messageId, history, progress, result, reason }: Task): number =>
-  payload.length +
-  lengthOf(metadata) +
-  lengthOf(messageId) +
-  lengthOf(history) +
-  lengthOf(progress) +
-  lengthOf(result) +
-  lengthOf(reason);
+  heapBytesOf(payload) +
+  heapBytesOf(metadata) +
+  heapBytesOf(messageId) +
+  heapBytesOf(history) +
+  heapBytesOf(progress) +
+  heapBytesOf(result) +
+  heapBytesOf(reason);
 
 /**
  * The size of a row, as counted against `KNOBS.stepBytes`. Long texts count with their size as JSON (`jsonBytes`),
@@ -95,8 +95,6 @@ const growthOf = (text: string | null): number =>
 
 /** The size of a text in a commit to a remote store, which is JSON. A control character takes six bytes there. */
 export const jsonBytes = (text: string): number => Buffer.byteLength(JSON.stringify(text));
-
-const lengthOf = (value: string | Uint8Array | null): number => value?.length ?? 0;
 
 /** Returns the next version of a row of any table. */
 export const changed = <R extends { readonly version: number }>(row: R, patch: Partial<R>): R => ({

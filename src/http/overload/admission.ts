@@ -1,7 +1,7 @@
 import type { ServerResponse } from 'node:http';
 import { KEY_TIME } from '../../core/bounds.ts';
 import { QueueError } from '../../core/errors.ts';
-import { countOf, parsingBytes } from '../../core/json.ts';
+import { countOf, parsedStringBytes, parsingBytes } from '../../core/json.ts';
 import type { Budgets, MemoryPool } from './budgets.ts';
 import type { Account, SlotKind } from './key-accounts.ts';
 import type { KeyScheduler } from './key-scheduler.ts';
@@ -29,6 +29,8 @@ interface AdmissionContext {
 const URGENT_BYTES = 64 * 1024;
 /** Parsing a body may take this much memory without a reservation. So a full budget still admits normal settlements. */
 const FREE_PARSING_BYTES = 64 * 1024;
+/** How often the strings of a body are in the heap at once: in its text, parsed, and as the JSON text of each payload. */
+const STRING_COPIES = 3;
 /** The extra memory to reserve for each JSON field. In the worst case, V8 makes a hidden class for each one. */
 const FIELD_BYTES = 100;
 /**
@@ -175,20 +177,16 @@ export class Admission {
         `The body is larger than ${this.#maxBodyBytes} bytes (after decompression); send fewer tasks in one call`,
       );
     }
-    this.#reserveForBody(bytes - this.#bodyBytes);
-    this.#context.keyScheduler.chargeBytes(this.#account, bytes, this.#bodyBytes);
-    this.#bodyBytes = bytes;
-    this.#releaseIfOver();
+    const chargedBytes = this.#bodyBytes;
+    // Reserves the copies before the upload. Otherwise uploads could fill the pool, and leave no room to parse any.
+    this.#reserveForBody(bytes, (STRING_COPIES - 1) * bytes);
+    this.#context.keyScheduler.chargeBytes(this.#account, bytes, chargedBytes);
   }
 
-  /** Reserves the extra memory of the parsed body, capped at the key's share. @throws QueueError `busy` */
+  /** Reserves the extra memory of the parsed body. @throws QueueError `busy` */
   parses(json: string): void {
-    const bytes = parsingBytes(json) + FIELD_BYTES * countOf(json, ':');
-    if (bytes <= FREE_PARSING_BYTES) return;
-    const more = this.#budgets.withinShare(this.#account, this.#pool, bytes, this.#bodyBytes);
-    this.#reserveForBody(more);
-    this.#parsingBytes = more;
-    this.#releaseIfOver();
+    const copies = Math.max(0, STRING_COPIES * parsedStringBytes(json) - this.#bodyBytes);
+    this.#reserveForBody(this.#bodyBytes, copies + parsingBytes(json) + FIELD_BYTES * countOf(json, ':'));
   }
 
   /**
@@ -318,11 +316,23 @@ export class Admission {
     if (!this.#budgets.fitsShare(this.#account, what, amount, own)) throw this.#budgets.overShare(what, this.#account);
   }
 
-  /** Reserves further memory in the request's pool, and charges it to the key. @throws QueueError `busy` */
-  #reserveForBody(more: number): void {
-    this.#checkShare(this.#pool.reason, more, this.#bodyBytes);
-    this.#budgets.takeBytes(this.#pool, more, this.#bodyBytes);
-    this.#account.add(this.#pool.reason, more);
+  /**
+   * Raises the request's reservation in its pool, and charges it to the key.
+   * @param extraBytes the estimated memory of the parsed body. It counts only up to the key's share
+   * @throws QueueError `busy`
+   */
+  #reserveForBody(bodyBytes: number, extraBytes: number): void {
+    const [pool, own] = [this.#pool, this.#bodyBytes + this.#parsingBytes];
+    const extra =
+      extraBytes <= FREE_PARSING_BYTES ? 0 : this.#budgets.withinShare(this.#account, pool, extraBytes, bodyBytes);
+    const more = Math.max(0, bodyBytes + extra - own);
+    if (more > 0) {
+      this.#checkShare(pool.reason, more, own);
+      this.#budgets.takeBytes(pool, more, own);
+      this.#account.add(pool.reason, more);
+    }
+    [this.#bodyBytes, this.#parsingBytes] = [bodyBytes, own + more - bodyBytes];
+    this.#releaseIfOver();
   }
 
   #laneOf(bodyBytes: number): 'urgent' | 'normal' {

@@ -1,4 +1,5 @@
 /** The entries of the row buffer, and the pure functions that turn their states into writes. */
+import { heapBytesOf } from '../../core/json.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import type { Change, TrimmedRange } from '../store.ts';
 import type { CheckpointRow, Content, PrefixCountRow, Table, Task } from '../tables.ts';
@@ -121,7 +122,7 @@ export function bytesOf(before: Row | null, after: Row | null): number {
   const [old, cells] = [before, after] as unknown as readonly (Cells | null)[];
   for (const column in cells) {
     const length = (cells[column] as Content | null)?.length ?? 0;
-    if (length > SHORT_VALUE && cells[column] !== old?.[column]) bytes += length;
+    if (length > SHORT_VALUE && cells[column] !== old?.[column]) bytes += heapBytesOf(cells[column] as Content);
   }
   return bytes;
 }

@@ -14,6 +14,7 @@
  * A start replays all records. Each update is conditional on the row's version, so a repeated update changes nothing.
  */
 import type { Database, Statement } from 'better-sqlite3';
+import { heapBytesOf } from '../../core/json.ts';
 import { hasSameEntries } from '../indexes.ts';
 import { StoreDamagedError, type TrimmedRange } from '../store.ts';
 import { type CheckpointRow, isContentRef, type Table, type TaskRow } from '../tables.ts';
@@ -240,9 +241,12 @@ function isScattered(changes: readonly RowChange[]): boolean {
 }
 
 const contentLength = ({ payload, metadata, messageId, history, progress, reason }: TaskRow): number =>
-  payload.length + lengthOf(metadata) + lengthOf(messageId) + lengthOf(history) + lengthOf(progress) + lengthOf(reason);
-
-const lengthOf = (value: string | Uint8Array | null): number => value?.length ?? 0;
+  heapBytesOf(payload) +
+  heapBytesOf(metadata) +
+  heapBytesOf(messageId) +
+  heapBytesOf(history) +
+  heapBytesOf(progress) +
+  heapBytesOf(reason);
 
 const mayWait = (table: Table): boolean => table === 'task' || table === 'checkpoint';
 
