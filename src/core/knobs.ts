@@ -84,6 +84,10 @@ export const KNOBS = {
    * The bytes that concurrent reads may reserve in one pool of `ReadBudget`. The decoding pools have their own limit.
    */
   readPoolBytes: 32 * MIB,
+  /** The size of a transfer window: the bytes of large rows in flight to a remote store, or from it. */
+  transferBytes: MIB,
+  /** How long one read or write counts against its transfer window. */
+  transferMs: 1_000,
   /**
    * A read pins new rows in the cache, so that they are not evicted. If the cache grows by more than this meanwhile,
    * the pin ends and the read restarts.

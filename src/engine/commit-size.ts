@@ -39,13 +39,22 @@ export function decisionBytes({ changedRows, editedNames }: State): number {
  * Reserving one byte per three characters is enough. A commit is full at 1 MiB, and so holds about 3 million
  * characters. At three bytes each, that is 9 MB, below the store's limit of 12 MiB.
  */
-export function contentReserve({ changedRows }: State): number {
-  let length = 0;
+export const contentReserve = ({ changedRows }: State): number => Math.floor(newContentLength(changedRows) / 3);
+
+/** The size of the latest decision's new content that is too small to be written ahead. Its commit must write it. */
+export const commitContentBytes = ({ changedRows }: State): number =>
+  newContentLength(changedRows, KNOBS.writeAheadBytes);
+
+function newContentLength(changedRows: readonly Change[], below = Number.POSITIVE_INFINITY): number {
+  let total = 0;
   for (const change of changedRows) {
     const [before, after] = [change.before, change.after] as unknown as readonly [Columns | null, Columns | null];
-    for (const column of CONTENTS) if (after?.[column] !== before?.[column]) length += after?.[column]?.length ?? 0;
+    for (const column of CONTENTS) {
+      const length = after?.[column]?.length ?? 0;
+      if (length < below && after?.[column] !== before?.[column]) total += length;
+    }
   }
-  return Math.floor(length / 3);
+  return total;
 }
 
 /** A cheaper `decisionBytes` for a local store, where the estimate only has to bound the duration of a commit. */

@@ -22,7 +22,7 @@ import { KNOBS } from '../core/knobs.ts';
 import { FencedError, type Store, StoreDamagedError, StoreUnavailableError } from '../storage/store.ts';
 import { shardOfRow, type Table } from '../storage/tables.ts';
 import { watchForJump } from './clock-jump.ts';
-import { contentReserve, decisionBytes, MAX_WRITTEN_BYTES, trimBytes } from './commit-size.ts';
+import { commitContentBytes, contentReserve, decisionBytes, MAX_WRITTEN_BYTES, trimBytes } from './commit-size.ts';
 import { Counters } from './counters.ts';
 import { DerivedState } from './derived-state.ts';
 import { type CommitEnvironment, GroupCommit } from './group-commit.ts';
@@ -267,7 +267,7 @@ export class Engine {
             throw new DecisionTooLargeError(`a decision would write ${writtenBytes} bytes`);
           return decided;
         });
-        pacer?.onRun(answer instanceof CacheMiss ? 0 : writtenBytes);
+        pacer?.onRun(answer instanceof CacheMiss ? 0 : Math.max(writtenBytes, commitContentBytes(state)));
         if (!(answer instanceof CacheMiss)) {
           workingSet?.unpin();
           releaseContent = this.writeAhead.end(decide);
@@ -284,7 +284,7 @@ export class Engine {
         await workingSet.load(answer);
         // Yields after many loads. SQLite answers synchronously, so a long chain of reads would block the event loop.
         if (loads > KNOBS.usualLoads) await this.env.yieldToEventLoop?.();
-        if (pacer !== undefined) await pacer.beforeRerun(workingSet.hasReservation);
+        if (pacer !== undefined) await pacer.beforeRerun(workingSet.reservedBytes);
         checkClock?.();
       }
     } catch (error) {

@@ -9,6 +9,7 @@ import { pMapIterable } from 'p-map';
 import { type Environment, pause } from '../api/environment.ts';
 import { QueueError } from '../core/errors.ts';
 import { KNOBS } from '../core/knobs.ts';
+import { TransferWindow } from '../core/transfer-window.ts';
 import { type DelayedPage, delayedPage, PartitionTimeoutError, type Store } from '../storage/store.ts';
 import {
   type CheckpointRow,
@@ -23,7 +24,14 @@ import { faultsOf, locateDamage } from './damaged-topics.ts';
 import type { StepScheduler } from './scheduling/step-scheduler.ts';
 import { type SlowLoadContext, SlowLoads } from './slow-loads.ts';
 import { type CachedTable, ROW_BYTES } from './state/cache-entry.ts';
-import type { KeysRequest, LoadRequest, RangeRequest, SizedContentKey, TopicRequest } from './state/cache-miss.ts';
+import {
+  type KeysRequest,
+  type LoadRequest,
+  type RangeRequest,
+  type SizedContentKey,
+  type TopicRequest,
+  topicOf,
+} from './state/cache-miss.ts';
 import { areCursorsInOrder } from './state/invariants.ts';
 import { OpenTasks, openRangesOf } from './state/open-tasks.ts';
 import type { Prefix } from './state/prefixes.ts';
@@ -86,11 +94,13 @@ export class Loader {
   readonly #context: LoaderContext;
   /** The reads in flight, by topic name or log. */
   readonly #reads = new Map<string | Log, Promise<void>>();
+  readonly #window: TransferWindow;
   readonly budget = new ReadBudget();
   readonly slowLoads: SlowLoads;
 
   constructor(context: LoaderContext) {
     this.#context = context;
+    this.#window = new TransferWindow(context.timer);
     this.slowLoads = new SlowLoads(context);
   }
 
@@ -140,9 +150,10 @@ export class Loader {
   readTasks(log: CheckpointRow, from: number, count: number, pool = this.budget.rows): Promise<TaskRange> {
     const { topic, tier } = log;
     const to = from + Math.min(count, rowsWithinBytes(log, from));
-    return withReserved(pool, topic, (to - from) * largeBytesAt(log, from), async () => {
+    const bytes = (to - from) * largeBytesAt(log, from);
+    return withReserved(pool, topic, bytes, async () => {
       const read = () => this.#context.store.readRange('task', { topic, tier, id: from }, to - from, to);
-      const rows = await locateDamage([log], read);
+      const rows = await this.#transfer(topic, bytes, () => locateDamage([log], read));
       return { rows: rows.filter(({ id }) => id < to), to };
     });
   }
@@ -151,7 +162,8 @@ export class Loader {
   readDelayed(log: Log | CheckpointRow, from: KeyOf<'delayed'>, count: number): Promise<DelayedPage> {
     const limit = Math.min(count, rowsWithinBytes(log, 0));
     const read = () => locateDamage([from], () => delayedPage(this.#context.store, from, limit));
-    return withReserved(this.budget.rows, from.topic, limit * largeBytesAt(log, 0), read);
+    const bytes = limit * largeBytesAt(log, 0);
+    return withReserved(this.budget.rows, from.topic, bytes, () => this.#transfer(from.topic, bytes, read));
   }
 
   /**
@@ -234,21 +246,26 @@ export class Loader {
     return Promise.all([loading, ...inFlight]);
   }
 
-  /** Reads rows by their keys. Large rows take several reads, each within `KNOBS.stepBytes`. */
+  /** Reads rows by their keys. Large rows take several reads, each within a step and the transfer window. */
   async #loadKeys(request: KeysRequest, loaded: LoadedBytes): Promise<void> {
     const { store, state } = this.#context;
     const { table, keys } = request as { readonly table: CachedTable; readonly keys: readonly never[] };
+    const read = (some: readonly never[]) => {
+      const request = { table, keys: some };
+      return this.#transfer(topicOf([request]), this.largeBytesOf([request]), () => store.read(table, some));
+    };
     const load = (some: readonly never[]): Promise<unknown> =>
       this.#read(
-        () => store.read(table, some),
+        () => read(some),
         (rows) => {
           for (const [index, key] of some.entries())
             loaded.bytes += sizeIfLarge(state.residents.cache.adopt(table, key, rows[index] ?? null));
         },
       );
+    const maxBytes = store.shards > 1 ? Math.min(KNOBS.stepBytes, KNOBS.transferBytes) : KNOBS.stepBytes;
     const loadOfTopics = (some: readonly never[]) => locateDamage(some, load);
     for (let from = 0; from < keys.length && (from === 0 || loaded.bytes < loaded.maxBytes); ) {
-      const step = withinBytes(keys.slice(from), (key) => this.#largeBytesOfKey(table, key));
+      const step = withinBytes(keys.slice(from), (key) => this.#largeBytesOfKey(table, key), maxBytes);
       from += step.length;
       for (const key of step) this.#checkOwner(table, key);
       await ('topic' in step[0]! ? loadIsolated(step, ({ topic }) => topic, loadOfTopics) : load(step));
@@ -285,6 +302,15 @@ export class Loader {
     }
   }
 
+  /** Runs a read of about `bytes` of large rows. A large read of a remote store waits for the transfer window. */
+  #transfer<T>(topic: string, bytes: number, read: () => Promise<T>): Promise<T> {
+    if (this.#context.store.shards === 1 || bytes < KNOBS.leastReservedBytes) return read();
+    return this.#window.run(topic, bytes, () => {
+      this.#checkOwner('topic', { topic });
+      return read();
+    });
+  }
+
   /**
    * Throws `not-owner` for a row of another server's shard. Reading it could return an old version, because the latest
    * changes may still be in that server's journal.
@@ -307,8 +333,9 @@ export class Loader {
     const { log, from } = request;
     const [topic, tier, count] = [log.topic.name, log.tier, this.#countToRead(request)];
     this.#checkOwner('topic', { topic });
+    const read = () => store.readRange('task', { topic, tier, id: from }, count, from + count);
     await this.#read(
-      () => store.readRange('task', { topic, tier, id: from }, count, from + count),
+      () => this.#transfer(topic, count * largeBytesAt(log, from), read),
       (rows) => {
         const byId = new Map(rows.map((row) => [row.id, row]));
         for (let id = from; id < from + count; id++)

@@ -40,8 +40,8 @@ export class WorkingSet {
     this.#maxBytes = maxBytes;
   }
 
-  get hasReservation(): boolean {
-    return this.#reservedBytes > 0;
+  get reservedBytes(): number {
+    return this.#reservedBytes;
   }
 
   /**
@@ -77,14 +77,16 @@ export class WorkingSet {
   }
 
   /**
-   * Frees the reservation for other calls during a slow load, or a write of large content. The writing call may need it.
+   * Frees the reservation for other calls during a slow load, or another call's write of large content. That call may
+   * need it. During its own write, a call keeps the reservation, because the write holds the loaded rows in memory.
    *
    * A repeated slow load keeps the reservation. Otherwise the call could livelock: it would lose the topic while it waits
    * for memory, and lose the memory while it waits for the topic.
    */
   #releaseBeforeLongWait(requests: readonly LoadRequest[]): void {
     const isSlow = requests.some((request) => this.#loader.awaitsSlowLoad(request));
-    if ((isSlow && !this.#mayRepeatSlowLoad) || requests.some((request) => 'written' in request)) this.release();
+    if ((isSlow && !this.#mayRepeatSlowLoad) || requests.some((request) => 'written' in request && !request.isOwn))
+      this.release();
     this.#hasLoadedSlowly ||= isSlow;
   }
 

@@ -14,7 +14,7 @@ async function fullWindow() {
       if (holdsPool !== null) {
         pacer.onRun(0);
         await nextTurn();
-        await pacer.beforeRerun(holdsPool);
+        await pacer.beforeRerun(Number(holdsPool));
       }
       done.push(topic);
       pacer.onRun(KNOBS.recordBytes);

@@ -21,9 +21,9 @@ export interface Pacer {
   onRun(bytes: number): void;
   /**
    * Waits until the decision may run again after a cache miss.
-   * @param holdsPool whether the step holds memory that tenants share. If so, it bypasses its tenant's queue
+   * @param loadedBytes the step's reservation in the read budget. The next run may write that many bytes
    */
-  beforeRerun(holdsPool: boolean): Promise<void>;
+  beforeRerun(loadedBytes: number): Promise<void>;
 }
 
 interface Context {
@@ -49,17 +49,18 @@ export class WriteWindow {
       this.#bytes.release(reserved - bytes);
       reserved = bytes;
     };
-    const reserve = async (name: string): Promise<void> => {
-      reserved = Math.ceil(KNOBS.recordBytes * SHARE_OF_RECORD.step);
+    const reserve = async (name: string, bytes = 0): Promise<void> => {
+      reserved = Math.max(bytes, Math.ceil(KNOBS.recordBytes * SHARE_OF_RECORD.step));
       const turn = this.#bytes.reserve(name, reserved);
       if (turn === null) return;
       await turn;
       // Fails at once during an outage. Otherwise each batch of waiting steps would wait for its own time-out.
       if (this.#engine.commits.isLate) throw new QueueError('store-unavailable');
     };
-    // With `holdsPool`, the step holds memory that other tenants need. To free that memory sooner, the step waits under
+    // With `loadedBytes`, the step holds memory that other tenants need. To free that memory sooner, the step waits under
     // the name '' instead of behind its own tenant's steps.
-    const beforeRerun = (holdsPool: boolean) => this.#engine.steps.resume().then(() => reserve(holdsPool ? '' : topic));
+    const beforeRerun = (loadedBytes: number) =>
+      this.#engine.steps.resume().then(() => reserve(loadedBytes > 0 ? '' : topic, loadedBytes));
     try {
       await reserve(topic);
       return await execute({ onRun: resize, beforeRerun });

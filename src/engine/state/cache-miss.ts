@@ -31,11 +31,15 @@ export interface TopicRequest {
   readonly maySkip?: boolean;
 }
 
-/**
- * What a decision waits for: rows by key, a range of tasks, or a topic. With `written`, it waits until the store has
- * written a large payload or result (see `content-write-ahead.ts`).
- */
-export type LoadRequest = KeysRequest | RangeRequest | TopicRequest | { readonly written: Promise<unknown> };
+/** Waits until the store has written a large payload or result (see `content-write-ahead.ts`). */
+export interface WriteRequest {
+  readonly written: Promise<unknown>;
+  /** False: the content belongs to an earlier call. */
+  readonly isOwn: boolean;
+}
+
+/** What a decision waits for: rows by key, a range of tasks, a topic, or a write. */
+export type LoadRequest = KeysRequest | RangeRequest | TopicRequest | WriteRequest;
 
 /**
  * Thrown by a decision that needs uncached rows. It does not extend Error, because a stack trace costs more than the
@@ -48,15 +52,19 @@ export class CacheMiss {
     this.requests = requests;
   }
 
-  /** The first topic whose rows are missing. Empty: the rows belong to no topic. */
   get topic(): string {
-    for (const request of this.requests) {
-      if ('log' in request) return request.log.topic.name;
-      const [key] = 'keys' in request ? request.keys : [request];
-      if (key !== undefined && 'topic' in key) return key.topic;
-    }
-    return '';
+    return topicOf(this.requests);
   }
+}
+
+/** The first topic whose rows these requests ask for. Empty: the rows belong to no topic. */
+export function topicOf(requests: readonly LoadRequest[]): string {
+  for (const request of requests) {
+    if ('log' in request) return request.log.topic.name;
+    const [key] = 'keys' in request ? request.keys : [request];
+    if (key !== undefined && 'topic' in key) return key.topic;
+  }
+  return '';
 }
 
 /**

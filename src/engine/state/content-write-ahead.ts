@@ -13,7 +13,7 @@ import { KNOBS } from '../../core/knobs.ts';
 import { type Change, type Store, StoreUnavailableError } from '../../storage/store.ts';
 import type { Task, TaskRow } from '../../storage/tables.ts';
 import { type Deferred, deferred } from '../util/deferred.ts';
-import { CacheMiss } from './cache-miss.ts';
+import { CacheMiss, type WriteRequest } from './cache-miss.ts';
 
 /**
  * On a remote store, a call with large content fails if it has waited this long behind earlier calls. Otherwise a slow
@@ -50,22 +50,19 @@ export class ContentWriteAhead {
    * @throws CacheMiss, StoreUnavailableError
    */
   guard(call: object, changes: readonly Change[]): void {
-    const written = this.#check(call, changes);
-    if (written !== null) throw new CacheMiss([{ written }]);
+    const wait = this.#check(call, changes);
+    if (wait !== null) throw new CacheMiss([wait]);
   }
 
-  /**
-   * Checks whether a call must wait for a write, its own or an earlier call's.
-   * @returns a promise to wait for, or null
-   */
-  #check(call: object, changes: readonly Change[]): Promise<unknown> | null {
+  /** Returns the write that a call must wait for, its own or an earlier call's. Null: there is none. */
+  #check(call: object, changes: readonly Change[]): WriteRequest | null {
     const pending = this.#pending.get(call);
     if (changes.length === 0 || pending?.release) return null;
     if (pending === undefined && this.#last.size > 0) {
       const before = [...logsWithNewTasks(changes)].flatMap((log) => this.#last.get(log)?.ended.promise ?? []);
       if (before.length > 0) {
         this.#register(call, changes);
-        return Promise.all(before);
+        return { written: Promise.all(before), isOwn: false };
       }
     }
     const isOverdue = pending !== undefined && this.#monotonic() - pending.since > MAX_WAIT_MS;
@@ -76,7 +73,7 @@ export class ContentWriteAhead {
     if (writing == null) return null;
     const written = writing.written.catch(() => {});
     (pending ?? this.#register(call, changes)).release = () => void written.then(() => writing.release());
-    return this.#store.shards > 1 ? writing.written : written;
+    return { written: this.#store.shards > 1 ? writing.written : written, isOwn: true };
   }
 
   /**

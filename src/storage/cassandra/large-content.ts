@@ -9,6 +9,7 @@
 import { isDeepStrictEqual } from 'node:util';
 import { KNOBS } from '../../core/knobs.ts';
 import type { Runtime } from '../../core/runtime.ts';
+import { TransferWindow } from '../../core/transfer-window.ts';
 import type { Change, WriteAhead } from '../store.ts';
 import type { Content, Table, Task } from '../tables.ts';
 import {
@@ -75,12 +76,15 @@ const cellOf = (table: Table, key: object, column: string): string =>
 export class LargeContent {
   readonly #writer: TableWriter;
   readonly #runtime: Runtime;
+  /** Paces the writes ahead. Writes that a commit waits for bypass it. */
+  readonly #window: TransferWindow;
   /** The latest content from `writeAhead`, by task and column (`cellOf`). `#takeAhead` claims it for a commit. */
   readonly #ahead = new Map<string, WrittenAhead>();
 
   constructor(writer: TableWriter, runtime: Runtime) {
     this.#runtime = runtime;
     this.#writer = writer;
+    this.#window = new TransferWindow(runtime.timer);
   }
 
   /** See `Store.writeAhead`. @param nextTime returns a timestamp above those of all records so far */
@@ -153,7 +157,8 @@ export class LargeContent {
 
   #writeAhead(table: Table, task: Task, column: ContentColumn, time: number): WriteAhead {
     const cell = cellOf(table, task, column);
-    const written = this.#write(table, task, this.#newChunks(task, column, time));
+    const chunks = this.#newChunks(task, column, time);
+    const written = this.#window.run(task.topic, chunks.content.length, () => this.#write(table, task, chunks));
     const ahead: WrittenAhead = { table, task, chunks: null, isUsed: false };
     this.#ahead.set(cell, ahead);
     return {

@@ -25,6 +25,8 @@ const SMALL: Readonly<Record<keyof Knobs, readonly number[]>> = {
   stepBytes: [1_000, 20_000],
   largeRowBytes: [100],
   readPoolBytes: [2_000, 50_000],
+  transferBytes: [500, 20_000],
+  transferMs: [5, 100],
   decodingBytes: [500],
   leastReservedBytes: [100],
   smallContentBytes: [100],

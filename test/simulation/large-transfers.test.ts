@@ -1,0 +1,47 @@
+/** One tenant's large rows must not fill the connections to Cassandra, which commits use too (Q10). */
+import { expect, test, vi } from 'vitest';
+import { KNOBS } from '../../src/core/knobs.ts';
+import { formatLeaseToken } from '../../src/core/lease-token.ts';
+import { CassandraStore } from '../../src/storage/cassandra/store.ts';
+import { TableWriter } from '../../src/storage/cassandra/table-writer.ts';
+import { times } from '../support/times.ts';
+import { inCluster } from './story.ts';
+
+const TOPICS = times(30, (index) => `large/${index}`);
+const payload = 'x'.repeat(300_000);
+const CLUSTER = { servers: 1, shards: 2, topicBytes: 2 ** 30, budgets: { cacheBytes: 0, spareTopics: 1_000 } };
+/** The last transfer that starts may exceed the window. */
+const FITTING = Math.ceil(KNOBS.transferBytes / payload.length);
+
+/** Records the highest number of concurrent calls of a method. */
+function watchConcurrency<T extends object>(target: T, method: keyof T, matches = (_first: unknown) => true) {
+  const original = target[method] as (...args: unknown[]) => Promise<unknown>;
+  const calls = { running: 0, peak: 0 };
+  const spy = vi.spyOn(target as Record<string, typeof original>, method as string);
+  spy.mockImplementation(function (this: T, ...args) {
+    if (!matches(args[0])) return original.apply(this, args);
+    calls.peak = Math.max(calls.peak, ++calls.running);
+    return original.apply(this, args).finally(() => calls.running--);
+  });
+  return calls;
+}
+
+test('large tasks that fall due together are written a few at a time', () =>
+  inCluster(CLUSTER, async ({ queue, loop, servers }) => {
+    const runAt = Math.ceil(servers.clock) + 20_000;
+    for (const topic of TOPICS) await queue.enqueue(topic, { payload, runAt });
+    const writes = watchConcurrency(TableWriter.prototype, 'writePart');
+    await loop.sleep(30_000);
+    expect((await queue.topic('large/*')).counts.ready).toBe(TOPICS.length);
+    expect(writes.peak).toBe(FITTING);
+  }));
+
+test('forged reports read large tasks a few at a time', () =>
+  inCluster(CLUSTER, async ({ queue, loop }) => {
+    for (const topic of TOPICS) await queue.enqueue(topic, { payload });
+    await loop.sleep(10_000);
+    const reads = watchConcurrency(CassandraStore.prototype, 'read', (table) => table === 'task');
+    const forged = TOPICS.map((topic) => formatLeaseToken('A'.repeat(22), { topic, tier: 5, id: 0 }));
+    await Promise.all(forged.map((leaseId) => queue.settle({ ack: [{ leaseId }] })));
+    expect(reads.peak).toBe(FITTING);
+  }));
