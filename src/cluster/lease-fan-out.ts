@@ -185,14 +185,19 @@ export class LeaseFanOut {
     return rotated.filter((source) => source !== null);
   }
 
-  /** Leases tier by tier across all servers, highest tier first. */
-  async #takeByTier(round: Round, sources: Ring, request: LeaseRequest): Promise<void> {
-    const ready = await Promise.all(sources.map((source) => (source === null ? [] : readyAt(source, request))));
+  /**
+   * Leases tier by tier across all servers, highest tier first.
+   * @param counted the request for which the servers count their ready tasks
+   */
+  async #takeByTier(round: Round, sources: Ring, request: LeaseRequest, counted = request): Promise<void> {
+    const ready = await Promise.all(sources.map((source) => (source === null ? [] : readyAt(source, counted))));
     const cutOffAt = ready.filter((counts) => fills(counts, request)).map((counts) => counts.findIndex(Boolean));
     const leasedFrom = new Set<Source>();
     for (let tier = TIERS - 1; tier >= 0; tier--) {
       round.tier = tier;
       const withTasks = sources.map((source, index) => (ready[index]![tier] ? source : null));
+      // Asks for the higher tiers too. A limit may have hidden a topic from the counts, and allow a lease by now (Q7).
+      const fromTier = { ...request, priorities: (request.priorities ?? ALL_TIERS).filter((other) => other >= tier) };
       const expected = ready.reduce((sum, counts) => sum + (counts[tier] ?? 0), round.tasks.length);
       for (const source of this.#rotate(round, withTasks)) {
         if (round.errors.has(source.name)) continue;
@@ -200,11 +205,11 @@ export class LeaseFanOut {
         // two calls could exceed it.
         if (request.maxPerTopic !== undefined && leasedFrom.has(source)) return;
         const before = round.tasks.length;
-        if (await this.#takeFrom(round, source, { ...request, priorities: [tier] })) return;
+        if (await this.#takeFrom(round, source, fromTier)) return;
         if (round.tasks.length > before) leasedFrom.add(source);
       }
-      // Stops if a server may have declined a task of this tier, because it is too large or must not be prefetched. The
-      // next call would take less urgent tasks of the same topic (Q7). Only a prefetch can decline its first task.
+      // Stops if a server may have declined a task of this tier, because it is too large or must not be prefetched. Less
+      // urgent tasks must not overtake it. A call without tasks goes on, unless it only prefetches.
       if (round.tasks.length < expected && (round.tasks.length > 0 || isPrefetchOnly(request))) return;
       // Stops if a server has not counted its tasks below this tier, because its count had reached `max`. Going on
       // could skip those tasks and break the priority order.
@@ -215,7 +220,7 @@ export class LeaseFanOut {
       const unknown = sources.map((source) =>
         source === null || round.errors.has(source.name) ? null : { ...source, backlogTier: null },
       );
-      return this.#takeByTier(round, unknown, { ...request, priorities });
+      return this.#takeByTier(round, unknown, request, { ...request, priorities });
     }
   }
 

@@ -1,6 +1,9 @@
 import { describe, expect, test, vi } from 'vitest';
 import { CassandraStore } from '../../src/storage/cassandra/store.ts';
 import { ACTIVE } from '../../src/storage/cassandra/wide-tables.ts';
+import { fill, namesOf } from '../engine/support/parking.ts';
+import { ackAll } from '../support/queue.ts';
+import { times } from '../support/times.ts';
 import { inCluster, ROOMY } from './story.ts';
 import { tokenOfRow } from './wide-column/memory-database.ts';
 import { setKnobs } from './world/knobs.ts';
@@ -70,3 +73,23 @@ describe.each([1, 2])('with %d servers', (count) => {
     }),
   );
 });
+
+test("`order: 'priority'` takes no low priority of a topic whose limit opens during the call", () =>
+  inCluster({ servers: 2, shards: 2, ...ROOMY }, async ({ queue, loop, running }) => {
+    const [limited, ...others] = namesOf('a/', 6) as [string, ...string[]];
+    await queue.configure(limited, { minIntervalMs: 20 });
+    await fill(queue, [limited], 300, { priority: 9 });
+    await fill(queue, [limited, ...others], 300, { priority: 0 });
+    const priorities: number[] = [];
+    const work = async (index: number): Promise<void> => {
+      const { queue } = running[index % running.length]!;
+      while (priorities.length < 50) {
+        const tasks = await queue.lease({ order: 'priority', waitMs: 1_000 });
+        for (const { topic, priority } of tasks) if (topic === limited) priorities.push(priority);
+        await loop.sleep(10 + index);
+        await ackAll(queue, tasks);
+      }
+    };
+    await Promise.all(times(8, work));
+    expect(new Set(priorities)).toEqual(new Set([9]));
+  }));

@@ -36,6 +36,8 @@ interface Share {
   /** How many more tasks the call may take from the topic. */
   allowed: number;
   count: number;
+  /** Whether the call has declined the topic's next task, because it is too large or must not be prefetched. */
+  isDeclined: boolean;
 }
 
 /** The working state of one run of the decision. */
@@ -59,8 +61,6 @@ interface Call {
   awaitsFeeder: boolean;
   /** Whether a topic was listed as ready, although its limits allow no lease. */
   hasMetBlocked: boolean;
-  /** Whether the call has declined a ready task, because it is too large for the answer or must not be prefetched. */
-  hasDeclined: boolean;
 }
 
 /** Replaces `ANSWER_BYTES` as the size limit of a lease call while `KNOBS.grantedBytes` is exceeded. */
@@ -94,7 +94,6 @@ export function lease(engine: Engine, asked: CheckedLease): readonly Grant[] | n
     expected: 0,
     awaitsFeeder: false,
     hasMetBlocked: false,
-    hasDeclined: false,
   };
   for (let width = request.max; ; width *= 4) {
     const mayHaveMore = (request.order === 'priority' ? takeByTier : takeInRounds)(engine, call, width);
@@ -208,7 +207,8 @@ function takeByTier(engine: Engine, call: Call, width: number): boolean {
     }
     throwMisses(call);
     // Less urgent tasks must not overtake a declined one. An empty long poll goes on, because no event would wake it.
-    if (call.hasDeclined && (call.tasks.length > 0 || request.waitMs === 0)) break;
+    const hasDeclined = topics.some((topic) => call.shares.get(topic)?.isDeclined);
+    if (hasDeclined && (call.tasks.length > 0 || request.waitMs === 0)) break;
     call.awaitsFeeder =
       !isFull(call) && (call.tasks.length > 0 || !isPrefetching(call)) && feeder.expectsMore(selection);
     if (call.awaitsFeeder) break;
@@ -260,7 +260,7 @@ function shareOf(engine: Engine, call: Call, topic: Topic): Share {
     call.hasMetBlocked = true;
     engine.state.undo.afterDecision(() => engine.scheduler.offer(topic));
   }
-  const share = { topic, logs: logsInOrder(topic, call.request.tiers), allowed, count: 0 };
+  const share = { topic, logs: logsInOrder(topic, call.request.tiers), allowed, count: 0, isDeclined: false };
   call.shares.set(topic, share);
   return share;
 }
@@ -287,7 +287,7 @@ function take(engine: Engine, call: Call, share: Share, logs: readonly Log[], li
         if (isTooLarge || (isPrefetching(call) && !mayPrefetch(topic, row))) {
           // Closes the topic for this call, so that no later task of it overtakes the declined one (Q7).
           share.allowed = 0;
-          call.hasDeclined = true;
+          share.isDeclined = true;
           return;
         }
         call.bytes += bytes;

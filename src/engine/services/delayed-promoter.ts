@@ -5,8 +5,6 @@ import { DELAYED_TIER, type KeyOf } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
 import { type DelayedRun, nextTick } from '../scheduling/scheduler.ts';
 import { forAll } from '../state/cache-miss.ts';
-import { withReserved } from '../state/read-budget.ts';
-import { largeBytesAt, stepSize } from '../state/steps.ts';
 import { cancelPurged, move, tierIn } from '../state/transitions.ts';
 
 /**
@@ -14,17 +12,10 @@ import { cancelPurged, move, tierIn } from '../state/transitions.ts';
  * @returns whether more tasks are due
  */
 export async function promoteDelayed(engine: Engine, topic: string): Promise<boolean> {
+  const { runs } = engine.scheduler;
   // While a tenant (an API key with prefixes) is active, lets waiting calls run before each page (Q10).
   if (engine.env.isTenantActive?.()) await engine.steps.turn(topic);
-  const log = engine.state.topics.get(topic)?.find(DELAYED_TIER);
-  const bytes = log === undefined ? 0 : Math.min(log.delayed, stepSize(log, 0)) * largeBytesAt(log, 0);
-  return withReserved(engine.loader.budget.promotions, topic, bytes, () => continueRun(engine, topic));
-}
-
-/** Moves the next page, unless the topic was evicted or the server is stopping. @returns whether more tasks are due */
-async function continueRun(engine: Engine, topic: string): Promise<boolean> {
-  const { runs, waiters } = engine.scheduler;
-  if (!engine.state.topics.has(topic) || waiters.isStopped) return false;
+  if (!engine.state.topics.has(topic)) return false;
   const run = runs.get(topic) ?? { nextAt: Number.POSITIVE_INFINITY, cursor: null };
   runs.set(topic, run);
   let next = null;

@@ -21,11 +21,6 @@ export class ReadBudget {
   readonly searches = new FairSemaphore(KNOBS.readPoolBytes);
   /** The pool for the pages that list queries build up over several reads. */
   readonly pages = new FairSemaphore(KNOBS.readPoolBytes);
-  /**
-   * The pool for the pages of delayed tasks that the promoter is moving. It is small, because the cache must keep each
-   * page until its step has run.
-   */
-  readonly promotions = new FairSemaphore(2 * KNOBS.stepBytes);
   /** The pool for the rows that decisions, services and lists read, and for the topics that decisions load. */
   readonly rows = new FairSemaphore(KNOBS.readPoolBytes);
   /** The pool for the ids of open tasks, while a topic with many of them loads (`slow-loads.ts`). */
