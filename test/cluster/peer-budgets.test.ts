@@ -69,7 +69,7 @@ test('a flood of one method waits for 256 connections, within its time-outs, and
 });
 
 test('forwarded enqueues use the memory for input, and leave a part of it to clients', async () => {
-  const { server, address, call, occupy } = await start({ memoryBytes: 4_000_000 });
+  const { server, address, call, occupy } = await start({ memoryBytes: 12_000_000 });
   const payload = 'x'.repeat(500_000);
   await occupy(4, 'enqueue', [payload]);
   expect(server.budgets.usage().memory.rest.now).toBe(0);
@@ -85,7 +85,7 @@ test('forwarded enqueues use the memory for input, and leave a part of it to cli
 test.each(['ready', 'watchLeases'])(
   'forwarded long polls (%s) leave the memory for settlements alone',
   async (method) => {
-    const { server, occupy } = await start({ memoryBytes: 4_000_000 });
+    const { server, occupy } = await start({ memoryBytes: 12_000_000 });
     await occupy(4, method, ['x'.repeat(500_000)]);
     expect(server.budgets.usage().memory.rest.now).toBe(0);
     await occupy(1, 'settle');

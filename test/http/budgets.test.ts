@@ -77,10 +77,10 @@ describe('the memory budget', () => {
 describe('memory for published payloads', () => {
   beforeEach(() => start({ memoryBytes: MIB }));
 
-  /** Announces a body without sending it, and waits until the server has reserved its memory. */
+  /** Announces a body without sending it, and waits until the server has reserved the memory for its three copies. */
   async function reserve(bytes: number): Promise<RawConnection> {
     const raw = await send(withLength(PATH, bytes));
-    await eventually(() => usage().memory.input.now === bytes);
+    await eventually(() => usage().memory.input.now === 3 * bytes);
     return raw;
   }
 
@@ -97,16 +97,16 @@ describe('memory for published payloads', () => {
   });
 
   it('refuses a body that does not fit now with 503, before it is sent, and finishes admitted calls', async () => {
-    const first = await reserve(500 * KIB);
-    const second = await expectBusy(withLength(PATH, 300 * KIB));
+    const first = await reserve(170 * KIB);
+    const second = await expectBusy(withLength(PATH, 100 * KIB));
     expect(usage().refused.input).toBe(1);
     // Meanwhile the server admits small enqueues and settlements.
     await server.expectAlive();
-    first.socket.write(bodyOf(500 * KIB));
+    first.socket.write(bodyOf(170 * KIB));
     expect(await first.until(/"id"/)).toMatch(/^HTTP\/1\.1 201 /);
     await eventually(isQuiet);
     // The connection stays usable after the server has discarded the refused body.
-    second.socket.write(bodyOf(300 * KIB) + withLength(PATH, 300 * KIB) + bodyOf(300 * KIB));
+    second.socket.write(bodyOf(100 * KIB) + withLength(PATH, 100 * KIB) + bodyOf(100 * KIB));
     await second.until(/HTTP\/1\.1 201 /);
     await eventually(isQuiet);
   });
@@ -118,12 +118,12 @@ describe('memory for published payloads', () => {
   });
 
   it('counts bytes as they come where there is no length', async () => {
-    const holder = await reserve(700 * KIB);
-    const raw = await send(head(PATH, CHUNKED) + chunk(' '.repeat(40 * KIB)));
-    await eventually(() => usage().memory.input.now === 740 * KIB);
-    raw.socket.write(chunk(' '.repeat(40 * KIB)));
+    const holder = await reserve(240 * KIB);
+    const raw = await send(head(PATH, CHUNKED) + chunk(' '.repeat(30 * KIB)));
+    await eventually(() => usage().memory.input.now === 750 * KIB);
+    raw.socket.write(chunk(' '.repeat(30 * KIB)));
     expect(await raw.until(/"busy"/)).toMatch(BUSY);
-    await eventually(() => usage().memory.input.now === 700 * KIB);
+    await eventually(() => usage().memory.input.now === 720 * KIB);
     holder.socket.destroy();
     await eventually(isQuiet);
   });
@@ -139,7 +139,7 @@ describe('memory for published payloads', () => {
     const zeros = gzipSync(Buffer.alloc(4 * MIB));
     const headers = { 'content-encoding': 'gzip' };
     expectProblem(await server.call('POST', PATH, { raw: zeros, headers }), 413, 'body-too-large');
-    const holder = await reserve(700 * KIB);
+    const holder = await reserve(240 * KIB);
     const busy = await server.call('POST', PATH, { raw: gzipSync(bodyOf(100 * KIB)), headers });
     expectProblem(busy, 503, 'busy');
     holder.socket.destroy();
