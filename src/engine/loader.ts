@@ -37,7 +37,7 @@ import { OpenTasks, openRangesOf } from './state/open-tasks.ts';
 import type { Prefix } from './state/prefixes.ts';
 import { ReadBudget, reserve, withReserved } from './state/read-budget.ts';
 import type { State } from './state/state.ts';
-import { largeBytesAt, largeBytesOf, rowsWithinBytes, withinBytes } from './state/steps.ts';
+import { largeBytesAt, largeBytesOf, likelyBytesOf, rowsWithinBytes, withinBytes } from './state/steps.ts';
 import { isOpen, isUntouched } from './state/task-row.ts';
 import { type Log, OPEN_TASK_BYTES, Topic } from './state/topic.ts';
 import { loadIsolated, TopicsUnavailableError } from './unavailable-topics.ts';
@@ -150,8 +150,8 @@ export class Loader {
   readTasks(log: CheckpointRow, from: number, count: number, pool = this.budget.rows): Promise<TaskRange> {
     const { topic, tier } = log;
     const to = from + Math.min(count, rowsWithinBytes(log, from));
-    const bytes = (to - from) * largeBytesAt(log, from);
-    return withReserved(pool, topic, bytes, async () => {
+    const bytes = likelyBytesOf(log, from, to - from);
+    return withReserved(pool, topic, (to - from) * largeBytesAt(log, from), async () => {
       const read = () => this.#context.store.readRange('task', { topic, tier, id: from }, to - from, to);
       const rows = await this.#transfer(topic, bytes, () => locateDamage([log], read));
       return { rows: rows.filter(({ id }) => id < to), to };
@@ -162,21 +162,27 @@ export class Loader {
   readDelayed(log: Log | CheckpointRow, from: KeyOf<'delayed'>, count: number): Promise<DelayedPage> {
     const limit = Math.min(count, rowsWithinBytes(log, 0));
     const read = () => locateDamage([from], () => delayedPage(this.#context.store, from, limit));
-    const bytes = limit * largeBytesAt(log, 0);
-    return withReserved(this.budget.rows, from.topic, bytes, () => this.#transfer(from.topic, bytes, read));
+    const transfer = () => this.#transfer(from.topic, likelyBytesOf(log, 0, limit), read);
+    return withReserved(this.budget.rows, from.topic, limit * largeBytesAt(log, 0), transfer);
   }
 
   /**
-   * Reads one step of a topic's delayed tasks into the cache, and returns their keys. `next` starts the following page,
-   * and is null at the end.
+   * Returns the keys of one step of a topic's delayed tasks. `next` starts the following page, and is null at the end.
+   *
+   * It caches the rows too, unless they are large and remote. The large pages of many topics would evict each other
+   * before their steps run. So each step loads those rows itself, within the read budget.
    */
   async readDelayedKeys(log: Log, from: KeyOf<'delayed'>) {
-    const { state, steps } = this.#context;
+    const { store, state, steps } = this.#context;
     this.#checkOwner('delayed', from);
-    const read = () => this.readDelayed(log, from, steps.rows);
-    const { rows, next } = await this.#read(read, (page) => {
+    const limit = Math.min(steps.rows, rowsWithinBytes(log, 0));
+    const isLarge = likelyBytesOf(log, 0, Math.min(limit, log.delayed)) >= KNOBS.leastReservedBytes;
+    const adopt = (page: DelayedPage): void => {
       for (const row of page.rows) state.residents.cache.adopt('delayed', row, row);
-    });
+    };
+    const { rows, next } = await (isLarge && store.readDelayed !== undefined
+      ? locateDamage([from], () => store.readDelayed!(from, limit, true))
+      : this.#read(() => this.readDelayed(log, from, limit), adopt));
     return { keys: rows.map(({ dueAt, uid }) => ({ topic: from.topic, dueAt, uid })), next };
   }
 
@@ -335,7 +341,7 @@ export class Loader {
     this.#checkOwner('topic', { topic });
     const read = () => store.readRange('task', { topic, tier, id: from }, count, from + count);
     await this.#read(
-      () => this.#transfer(topic, count * largeBytesAt(log, from), read),
+      () => this.#transfer(topic, likelyBytesOf(log, from, count), read),
       (rows) => {
         const byId = new Map(rows.map((row) => [row.id, row]));
         for (let id = from; id < from + count; id++)

@@ -11,7 +11,7 @@ export function timedStore(store: Store, measures: Measures, clock: () => number
     ...(store.owns === undefined ? {} : { owns: store.owns }),
     ...(store.hasNoRoomFor && { hasNoRoomFor: store.hasNoRoomFor }),
     ...(store.fitTrim && { fitTrim: store.fitTrim }),
-    readDelayed: store.readDelayed && ((from, limit) => call('read_range', () => store.readDelayed!(from, limit))),
+    readDelayed: store.readDelayed && ((...args) => call('read_range', () => store.readDelayed!(...args))),
     readTaskHeads:
       store.readTaskHeads && ((from, limit) => call('read_range', () => store.readTaskHeads!(from, limit))),
     now: () => store.now(),

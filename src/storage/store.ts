@@ -115,8 +115,13 @@ export interface Store extends Indexes {
    */
   readonly readTaskHeads?: ((from: KeyOf<'task'>, limit: number) => Promise<readonly Rows['task'][]>) | undefined;
 
-  /** Implements `delayedPage` for a driver whose reads must skip deleted rows. Skipped rows count towards `limit`. */
-  readonly readDelayed?: ((from: KeyOf<'delayed'>, limit: number) => Promise<DelayedPage>) | undefined;
+  /**
+   * Implements `delayedPage` for a driver whose reads must skip deleted rows. Skipped rows count towards `limit`.
+   * @param onlyHeads whether the rows may lack their long columns, as in `readTaskHeads`
+   */
+  readonly readDelayed?:
+    | ((from: KeyOf<'delayed'>, limit: number, onlyHeads?: boolean) => Promise<DelayedPage>)
+    | undefined;
 
   /**
    * Reads one page of a table, in the store's order. Fewer than `limit` rows mean the end.

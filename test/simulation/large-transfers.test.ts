@@ -45,3 +45,13 @@ test('forged reports read large tasks a few at a time', () =>
     await Promise.all(forged.map((leaseId) => queue.settle({ ack: [{ leaseId }] })));
     expect(reads.peak).toBe(FITTING);
   }));
+
+test('one large task does not make the reads of the small tasks before it take turns', () =>
+  inCluster(CLUSTER, async ({ queue, loop }) => {
+    const topics = TOPICS.slice(0, 10);
+    for (const topic of topics) await queue.enqueue(topic, [...times(100, () => ({ payload: 1 })), { payload }]);
+    await loop.sleep(10_000);
+    const reads = watchConcurrency(CassandraStore.prototype, 'readRange', (table) => table === 'task');
+    await Promise.all(topics.map((topic) => queue.lease({ topics: [topic], max: 10 })));
+    expect(reads.peak).toBeGreaterThan(FITTING);
+  }));

@@ -43,7 +43,8 @@ async function promotePage(engine: Engine, topic: string, run: DelayedRun): Prom
   run.nextAt = Number.POSITIVE_INFINITY;
   const page = await loader.readDelayedKeys(log, from);
   return engine.step(topic, () => {
-    if (state.topics.get(topic) !== log.topic) return null;
+    // A stopping server leaves the page to the next owner. Waiting for the rows of all topics could delay its exit.
+    if (state.topics.get(topic) !== log.topic || scheduler.waiters.isStopped) return null;
     const now = env.now();
     const left = state.all('delayed', page.keys);
     const due = left.filter(({ dueAt }) => dueAt <= now);

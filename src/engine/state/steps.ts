@@ -22,6 +22,20 @@ export const largeBytesAt = (log: RowSizes | undefined, id: number): number =>
 export const rowsWithinBytes = (log: RowSizes, from: number): number =>
   Math.max(1, Math.floor(KNOBS.stepBytes / largeBytesAt(log, from)));
 
+/**
+ * The likely size of the large rows among `count` tasks of a log, starting at an id. It is far below the upper bound if
+ * only a few waiting tasks are large.
+ */
+export function likelyBytesOf(
+  log: RowSizes & Pick<CheckpointRow, 'bytes' | 'ready' | 'delayed' | 'scanCursor'>,
+  from: number,
+  count: number,
+): number {
+  const waiting = log.ready + log.delayed;
+  const isWaiting = from >= log.scanCursor && waiting > 0;
+  return count * Math.min(largeBytesAt(log, from), isWaiting ? log.bytes / waiting : Number.POSITIVE_INFINITY);
+}
+
 /** How many tasks of a log, starting at an id, one step may read. */
 export const stepSize = (log: RowSizes, from: number): number => Math.min(KNOBS.stepRows, rowsWithinBytes(log, from));
 

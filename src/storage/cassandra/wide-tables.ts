@@ -147,4 +147,5 @@ export const WIDE_TABLES: readonly WideTable[] = [...OF_ENGINE.values(), ACTIVE,
 
 const LONG_COLUMNS: readonly string[] = [...CONTENTS, 'metadata', 'history', 'reason', 'messageId'];
 /** The columns of a task that are always short. */
-export const HEAD_COLUMNS = wideTableOf('task').columns.flatMap(([name]) => (LONG_COLUMNS.includes(name) ? [] : name));
+export const headColumnsOf = (table: 'task' | 'delayed'): readonly string[] =>
+  wideTableOf(table).columns.flatMap(([name]) => (LONG_COLUMNS.includes(name) ? [] : name));
