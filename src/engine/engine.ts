@@ -162,6 +162,7 @@ export class Engine {
   /** The end of the last interval that the history recorder has found idle, and has therefore not stored. */
   idleUntil = 0;
   readonly #writeWindow = new WriteWindow(this);
+  #isServePending = false;
 
   constructor(store: Store, env: EngineOptions, on: EngineListeners) {
     const {
@@ -463,9 +464,20 @@ export class Engine {
     const until = this.env.monotonic() + this.steps.sliceMs;
     waiters.serve(() => this.commits.isFull || this.env.monotonic() > until);
     this.indexEntries.update();
-    // If `serve` did not get to all woken lease calls, starts another commit, which runs `serve` again. It uses
-    // `sendNow`, so that other calls cannot fill that commit first.
-    if (waiters.hasWoken) this.env.soon(() => this.commits.sendNow());
+    if (waiters.hasWoken) this.#serveSoon();
+  }
+
+  /**
+   * Starts another commit, which serves the remaining woken lease calls. It uses `sendNow`, so that other calls cannot
+   * fill that commit first. Only one such commit is pending: each schedules the next, so they would add up (Q10).
+   */
+  #serveSoon(): void {
+    if (this.#isServePending) return;
+    this.#isServePending = true;
+    this.env.soon(() => {
+      this.#isServePending = false;
+      this.commits.sendNow();
+    });
   }
 
   #onDurable(wasLate: boolean, hasWritten: boolean): void {

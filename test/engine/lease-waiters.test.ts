@@ -61,3 +61,18 @@ test.each<[string, (waiters: LeaseWaiters) => void]>([
     expect(seen.served).toBe(round * COUNT);
   }
 });
+
+test('the woken waiters of API keys take turns, also if each commit has time for only one', () => {
+  const { waiters } = waitersForLowest();
+  const served: string[] = [];
+  for (const id of ['e', 'e', 'e', 'a', 'a']) {
+    const request = { ...checkLease({ topics: ['b'] }), key: { id, share: 1, limit: 1 } };
+    waiters.add({ request, isPeer: false, serve: () => served.push(id) > 0, end() {} });
+  }
+  waiters.wakeFor('b');
+  while (waiters.hasWoken) {
+    const { length } = served;
+    waiters.serve(() => served.length > length);
+  }
+  expect(served.join('')).toBe('eaeae');
+});

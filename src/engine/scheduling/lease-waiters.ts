@@ -51,6 +51,8 @@ interface WaiterEvents {
 /** The waiters that name the same topic, or the same prefix. */
 type Group = ReadonlySet<Waiter>;
 
+const keyOf = ({ request }: Waiter): string => request.key?.id ?? '';
+
 /** The bit set of all tiers. */
 const ANY_TIER = (1 << TIERS) - 1;
 
@@ -72,6 +74,8 @@ export class LeaseWaiters {
   readonly #byPrefix = new PrefixIndex<Waiter>();
   /** Maps each woken waiter to the topic that has woken it. */
   readonly #woken = new Map<Waiter, Topic | null>();
+  /** The woken waiters of each API key, in FIFO order. The key whose turn is next comes first. */
+  readonly #wokenByKey = new Map<string, Set<Waiter>>();
   /** The waiters that the running `serve` has tried. No topic wakes them again during that run. */
   readonly #tried = new Set<Waiter>();
   /**
@@ -118,10 +122,9 @@ export class LeaseWaiters {
     this.#askedTiers.clear();
     for (const name of waiter.request.names ?? []) deleteFrom(this.#byName, name, waiter);
     for (const prefix of waiter.request.prefixes) this.#byPrefix.delete(prefix, waiter);
-    const topic = this.#woken.get(waiter);
-    this.#woken.delete(waiter);
+    const topic = this.#takeWoken(waiter);
     waiter.end();
-    if (topic != null && !this.isStopped) this.#on.offerAgain(topic);
+    if (topic !== null && !this.isStopped) this.#on.offerAgain(topic);
   }
 
   /**
@@ -198,7 +201,7 @@ export class LeaseWaiters {
   }
 
   /**
-   * Serves the woken waiters in FIFO order. It then offers their topics again, and repeats until no more waiters wake.
+   * Serves the woken waiters, one API key after the other. It then offers their topics again, and repeats until no more waiters wake.
    * When `KNOBS.searchesPerCommit` is used up, the remaining wide waiters stay woken until the next commit.
    * @param isFull whether the commit has no room for more leases. All remaining waiters then stay woken
    */
@@ -209,14 +212,13 @@ export class LeaseWaiters {
       tried = this.#tried.size;
       const postponed = new Set<Topic>();
       this.#postponed = postponed;
-      for (const [waiter, topic] of this.#woken) {
-        if (isFull()) break;
+      for (const waiter of this.#wokenInTurns(isFull)) {
         const searches = searchesOf(waiter.request);
         if (searches > KNOBS.wideSearches) {
           if (searchesLeft <= 0) continue;
           searchesLeft -= searches;
         }
-        this.#woken.delete(waiter);
+        const topic = this.#takeWoken(waiter);
         this.#tried.add(waiter);
         this.#exhausted.clear();
         const outcome = waiter.serve();
@@ -231,6 +233,32 @@ export class LeaseWaiters {
     }
     this.#tried.clear();
     this.#exhausted.clear();
+  }
+
+  /**
+   * Yields each woken waiter once, until `isFull`. API keys take turns, also from one commit to the next. Otherwise the
+   * waiters of one key could delay those of all others for many commits (Q10).
+   */
+  *#wokenInTurns(isFull: () => boolean): Generator<Waiter> {
+    const positions = new Map<Set<Waiter>, Iterator<Waiter>>();
+    for (const [key, waiters] of this.#wokenByKey) {
+      if (isFull()) return;
+      const position = positions.get(waiters) ?? waiters.values();
+      positions.set(waiters, position);
+      const next = position.next();
+      if (next.done) continue;
+      // Moves the key to the back of the map, where this loop meets it again.
+      this.#wokenByKey.delete(key);
+      this.#wokenByKey.set(key, waiters);
+      yield next.value;
+    }
+  }
+
+  /** Removes a waiter from the woken ones. @returns the topic that had woken it, if any */
+  #takeWoken(waiter: Waiter): Topic | null {
+    const topic = this.#woken.get(waiter) ?? null;
+    if (this.#woken.delete(waiter)) deleteFrom(this.#wokenByKey, keyOf(waiter), waiter);
+    return topic;
   }
 
   #groupsOf(topic: string): readonly Group[] {
@@ -255,6 +283,7 @@ export class LeaseWaiters {
 
   #wake(waiter: Waiter, topic: Topic | null): void {
     this.#woken.set(waiter, topic);
+    addTo(this.#wokenByKey, keyOf(waiter), waiter);
     this.#on.woken();
   }
 }

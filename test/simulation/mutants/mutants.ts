@@ -331,7 +331,7 @@ export const MUTANTS: readonly Mutant[] = [
     'wide-waiter-dropped',
     'a woken call goes back to sleep if the commit has no searches left for it',
     'if (searchesLeft <= 0) continue;',
-    'if (searchesLeft <= 0) { this.#woken.delete(waiter); continue; }',
+    'if (searchesLeft <= 0) { this.#takeWoken(waiter); continue; }',
   ),
   one(
     'workers-sleep',
