@@ -64,6 +64,8 @@ export const KNOBS = {
   listedLaterMs: 10_000,
   /** The size of the feeder's cache of feeds. A feed searches one prefix for parked topics. */
   selections: 2_000,
+  /** The most feeds that select the same topic. Leases by priority from four nested prefixes need 40. */
+  feedsPerTopic: 48,
   /** How many commits keep a newly loaded topic's index entries exact. Later commits may skip index writes. */
   exactCommits: 4,
   /**

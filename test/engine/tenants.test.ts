@@ -1,9 +1,13 @@
 /** One API key cannot take the memory or the time that other keys need for their leases (Q10). */
+import { setImmediate as nextTurn } from 'node:timers/promises';
 import { expect, test, vi } from 'vitest';
 import type { LeasedTask } from '../../src/api/queue.ts';
 import { KNOBS } from '../../src/core/knobs.ts';
 import { pause } from '../../src/core/runtime.ts';
+import { GroupCommit } from '../../src/engine/group-commit.ts';
 import { Feeder } from '../../src/engine/parking/feeder.ts';
+import { Newcomers } from '../../src/engine/parking/newcomers.ts';
+import { LeaseWaiters } from '../../src/engine/scheduling/lease-waiters.ts';
 import type { TaskRow } from '../../src/storage/tables.ts';
 import { setKnobs } from '../simulation/world/knobs.ts';
 import { ackAll, releaseAll } from '../support/queue.ts';
@@ -153,4 +157,35 @@ test.each(['retries', 'expiries'])("another tenant's %s do not wait for the end 
   const changed = commits.mock.calls.flatMap(([changes]) => changes.filter(({ table }) => table === 'task'));
   expect(changed).toHaveLength(1_001);
   expect(changed.findIndex(({ after }) => (after as TaskRow).topic === 'good/t')).toBeLessThan(600);
+});
+
+test("a new topic visits only a few of one key's many searches, and evicts none of another key", async () => {
+  const { queue } = await withParkedTopics();
+  const visits = vi.spyOn(Newcomers.prototype, 'add');
+  const searchBy = (key: typeof GOOD, priorities: number[]) => queue.lease({ topics: ['none/*'], priorities, key });
+  await searchBy(GOOD, [5]);
+  await queue.enqueue('none/first', { payload: 1 });
+  const [ofGood] = visits.mock.contexts;
+  await searchBy(GOOD, [5]);
+  for (let bits = 1; bits < 200; bits++)
+    await searchBy(EVIL, [5, ...[0, 1, 2, 3, 4, 6, 7, 8].filter((_, bit) => bits & (1 << bit))]);
+  visits.mockClear();
+  await queue.enqueue('none/new', { payload: 1 });
+  expect(visits).toHaveBeenCalledTimes(KNOBS.feedsPerTopic);
+  expect(visits.mock.contexts).toContain(ofGood);
+});
+
+test('the commits of other calls do not multiply the time that woken calls get in each turn', async () => {
+  const { queue } = await started({ soon: (call) => void setImmediate(call) });
+  const sends = vi.spyOn(GroupCommit.prototype, 'sendNow');
+  // Leaves the call woken, as if no commit had time for it.
+  const serve = vi.spyOn(LeaseWaiters.prototype, 'serve').mockImplementation(() => {});
+  const poll = queue.lease({ topics: ['t'], waitMs: MINUTE });
+  await queue.enqueue('other', { payload: 1 });
+  for (let count = 0; count < 10; count++) await queue.enqueue('t', { payload: 1 });
+  sends.mockClear();
+  await nextTurn();
+  expect(sends.mock.calls.length).toBe(1);
+  serve.mockRestore();
+  expect(await poll).toHaveLength(1);
 });

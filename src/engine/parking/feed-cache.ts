@@ -5,7 +5,9 @@
  * One lease call can need a thousand feeds. So each API key gets only a share of the cache and of the concurrent steps
  * (Q10). A feed counts towards the key whose call created it.
  */
+import { TIERS } from '../../core/bounds.ts';
 import { QueueError } from '../../core/errors.ts';
+import { groupBy } from '../../core/group-by.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { Semaphore } from '../../core/semaphore.ts';
 import { PrefixIndex } from '../util/prefix-index.ts';
@@ -36,15 +38,24 @@ export class FeedCache {
    */
   readonly #shareOf = new WeakMap<Feed, KeyFeeds>();
   readonly #steps = new Semaphore(CONCURRENT_STEPS.all);
+  /** When each feed was last used, as a value of `#uses`. */
+  readonly #usedAt = new WeakMap<Feed, number>();
+  #uses = 0;
   #largest: KeyFeeds | null = null;
 
   all(): Iterable<Feed> {
     return this.#feeds.values();
   }
 
-  /** Yields the feeds whose prefix selects a topic. */
-  of(topic: string): Iterable<Feed> {
-    return this.#byPrefix.of(topic);
+  /**
+   * Returns the feeds whose prefix selects a topic. Each event of the topic visits them all, so this method evicts those
+   * beyond `KNOBS.feedsPerTopic` (Q10).
+   */
+  of(topic: string): readonly Feed[] {
+    const feeds = [...this.#byPrefix.of(topic)];
+    if (feeds.length <= KNOBS.feedsPerTopic) return feeds;
+    for (const feed of this.#inOrderOfEviction(feeds).slice(0, feeds.length - KNOBS.feedsPerTopic)) this.#evict(feed);
+    return [...this.#byPrefix.of(topic)];
   }
 
   /** Returns the feed with a name, and creates it if necessary. @param key the id of the caller's API key */
@@ -93,10 +104,24 @@ export class FeedCache {
     const largest = this.#largest?.feeds;
     const feeds = largest !== undefined && largest.size >= KNOBS.selections / 2 ? largest : this.#feeds;
     const feed = feeds.values().next().value!;
-    if (feed.stepping !== null) {
-      this.#touch(feed);
-      return;
-    }
+    if (feed.stepping === null) this.#evict(feed);
+    else this.#touch(feed);
+  }
+
+  /**
+   * Sorts the feeds that are not reading, the first to evict first. Each API key keeps its most recently used feeds
+   * longest, so one key's many feeds do not push out the few of another. It always keeps enough for a lease by priority.
+   */
+  #inOrderOfEviction(feeds: readonly Feed[]): readonly Feed[] {
+    const newestFirst = feeds.toSorted((a, b) => this.#usedAt.get(b)! - this.#usedAt.get(a)!);
+    const byKey = groupBy(newestFirst, (feed) => this.#shareOf.get(feed)?.key ?? '');
+    const ranked = [...byKey.values()].flatMap((own) => own.map((feed, rank) => ({ feed, rank })));
+    return ranked
+      .sort((a, b) => b.rank - a.rank)
+      .flatMap(({ feed, rank }) => (feed.stepping === null && rank >= TIERS ? feed : []));
+  }
+
+  #evict(feed: Feed): void {
     this.#feeds.delete(feed.name);
     this.#byPrefix.delete(feed.prefix, feed);
     const share = this.#shareOf.get(feed);
@@ -104,6 +129,7 @@ export class FeedCache {
   }
 
   #touch(feed: Feed): void {
+    this.#usedAt.set(feed, ++this.#uses);
     this.#feeds.delete(feed.name);
     this.#feeds.set(feed.name, feed);
     const own = this.#shareOf.get(feed)?.feeds;

@@ -244,9 +244,9 @@ export class Feeder {
     if (tier >= TIERS || ready <= 0 || lane === null || this.#engine.scheduler.isBackingOff(topic)) return false;
     // Feeds skip the shards in `shards.loaded`, which should have no parked topics. So no feed will find this log.
     if (this.#engine.shards.loaded.has(shard)) return true;
-    return [...this.#feeds.of(topic)].some(
-      (feed) => (feed.tiers?.has(lane) ?? true) && feed.isCompleteIn(shard) && !feed.line.has(topic),
-    );
+    return this.#feeds
+      .of(topic)
+      .some((feed) => (feed.tiers?.has(lane) ?? true) && feed.isCompleteIn(shard) && !feed.line.has(topic));
   }
 
   /**
@@ -307,7 +307,7 @@ export class Feeder {
 
   /** The feeds that select a topic, and do not have it in their line. */
   #feedsMissing(topic: Topic): readonly Feed[] {
-    return [...this.#feeds.of(topic.name)].filter((feed) => topic.hasReady(feed.tiers) && !feed.line.has(topic.name));
+    return this.#feeds.of(topic.name).filter((feed) => topic.hasReady(feed.tiers) && !feed.line.has(topic.name));
   }
 
   /** Takes `count` topics from the feeds' lines, round robin. The least recently served feed comes first. */

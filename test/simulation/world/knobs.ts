@@ -19,6 +19,7 @@ const SMALL: Readonly<Record<keyof Knobs, readonly number[]>> = {
   walkedTopics: [1, 2],
   admittedTopics: [0, 1],
   selections: [12, 30],
+  feedsPerTopic: [10],
   exactCommits: [0, 1_000_000],
   timerRenewalMs: [500, 3_000],
   sharedPageRows: [1, 3],
