@@ -1,5 +1,5 @@
 /** No call of an embedded queue starves timers, other calls or other topics. */
-import { expect, onTestFinished, test } from 'vitest';
+import { expect, onTestFinished, test, vi } from 'vitest';
 import { openQueue, type Queue } from '../../src/index.ts';
 import { nackAll, tasksOf } from '../support/queue.ts';
 import { times } from '../support/times.ts';
@@ -122,4 +122,14 @@ test.each<[string, (queue: Queue, topic: string) => Promise<unknown>]>([
   for (; !isDone; turns++) await new Promise(setImmediate);
   await reads;
   expect(turns).toBeGreaterThanOrEqual(TOPICS.length * TASKS);
+});
+
+test("Q7: `order: 'priority'` takes no low priority while an expired task fills the search of a higher one", async () => {
+  const server = await started();
+  const { queue } = server;
+  await queue.enqueue('a', { payload: 'expired', priority: 9, ttlMs: 200 });
+  await queue.enqueue('b', { payload: 'low', priority: 1 });
+  await queue.enqueue('c', { payload: 'urgent', priority: 9 });
+  vi.spyOn(server.clock, 'now', 'get').mockReturnValue(server.clock.now + 300);
+  expect(await queue.lease({ order: 'priority' })).toMatchObject([{ payload: 'urgent' }]);
 });

@@ -201,7 +201,7 @@ function takeByTier(engine: Engine, call: Call, width: number): boolean {
     for (const topic of topics) {
       const share = shareOf(engine, call, topic);
       const { count } = share;
-      take(engine, call, share, topic.settings.ordered ? share.logs : [topic.log(tier)], request.max);
+      take(engine, call, share, topic.settings.ordered ? share.logs : logsFrom(share, tier), request.max);
       if (share.count > count) feeder.countTurns(selection, topic, 1);
       if (isFull(call)) break;
     }
@@ -209,12 +209,18 @@ function takeByTier(engine: Engine, call: Call, width: number): boolean {
     // Less urgent tasks must not overtake a declined one. An empty long poll goes on, because no event would wake it.
     const hasDeclined = topics.some((topic) => call.shares.get(topic)?.isDeclined);
     if (hasDeclined && (call.tasks.length > 0 || request.waitMs === 0)) break;
+    // Nor may they overtake the topics beyond `width`, if some of the first ones had only stale tasks.
+    if (topics.length === width && call.ended.length + call.skipped > 0) break;
     call.awaitsFeeder =
       !isFull(call) && (call.tasks.length > 0 || !isPrefetching(call)) && feeder.expectsMore(selection);
     if (call.awaitsFeeder) break;
   }
   return mayHaveMore;
 }
+
+/** Returns a topic's logs of one tier and above, the highest first. The call may have missed it in a higher tier (Q7). */
+const logsFrom = ({ logs }: Share, lowest: number): readonly Log[] =>
+  logs.filter(({ tier }) => tier >= lowest).sort((a, b) => b.tier - a.tier);
 
 /**
  * Leases tasks for `order: 'fair'`, by weighted round robin. The first round caps each topic, so that one topic cannot
