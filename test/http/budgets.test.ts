@@ -118,12 +118,12 @@ describe('memory for published payloads', () => {
   });
 
   it('counts bytes as they come where there is no length', async () => {
-    const holder = await reserve(240 * KIB);
+    const holder = await reserve(220 * KIB);
     const raw = await send(head(PATH, CHUNKED) + chunk(' '.repeat(30 * KIB)));
-    await eventually(() => usage().memory.input.now === 750 * KIB);
+    await eventually(() => usage().memory.input.now === 690 * KIB);
     raw.socket.write(chunk(' '.repeat(30 * KIB)));
     expect(await raw.until(/"busy"/)).toMatch(BUSY);
-    await eventually(() => usage().memory.input.now === 720 * KIB);
+    await eventually(() => usage().memory.input.now === 660 * KIB);
     holder.socket.destroy();
     await eventually(isQuiet);
   });
@@ -139,7 +139,7 @@ describe('memory for published payloads', () => {
     const zeros = gzipSync(Buffer.alloc(4 * MIB));
     const headers = { 'content-encoding': 'gzip' };
     expectProblem(await server.call('POST', PATH, { raw: zeros, headers }), 413, 'body-too-large');
-    const holder = await reserve(240 * KIB);
+    const holder = await reserve(220 * KIB);
     const busy = await server.call('POST', PATH, { raw: gzipSync(bodyOf(100 * KIB)), headers });
     expectProblem(busy, 503, 'busy');
     holder.socket.destroy();

@@ -215,3 +215,15 @@ it("unread answers of medium size stay within their key's share", async () => {
   expect(server.budgets.usage().memory.rest.now).toBeLessThan(500_000);
   raw.socket.destroy();
 });
+
+it('admits a request whose estimate exceeds the share while the key has a long poll open', async () => {
+  const { queue, server, good } = await start({ budgets: { memoryBytes: 8_000_000 } });
+  await queue.enqueue('good/t', { payload: 1 });
+  const [{ leaseId }] = (await good.call('/v1/leases', { topics: ['good/t'] })).json.tasks;
+  const poll = good.call('/v1/leases', { topics: ['good/t'], waitMs: 60_000 });
+  await eventually(() => server.budgets.usage().memory.rest.now > 0);
+  const answer = await good.call('/v1/leases/settle', { ack: [{ leaseId, result: 'x'.repeat(400_000) }] });
+  expect(answer.status).toBe(200);
+  await queue.enqueue('good/t', { payload: 2 });
+  await poll;
+});

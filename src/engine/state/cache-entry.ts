@@ -41,7 +41,7 @@ export const ROW_BYTES = 500;
 /** Estimates the memory of a cached row. */
 export function bytesOf({ row, name }: CacheEntry): number {
   // Counts a text key twice, because both `name` and the row's key columns hold a copy.
-  const overhead = ROW_BYTES + (typeof name === 'string' ? 2 * name.length : 0);
+  const overhead = ROW_BYTES + (typeof name === 'string' ? 2 * heapBytesOf(name) : 0);
   if (row === null) return overhead;
   if (!('payload' in row)) return overhead + ('value' in row ? heapBytesOf(row.value) : 0);
   return overhead + ('uid' in row ? inlineBytes(row) : heapBytesOf(row.payload) + heapBytesOf(row.metadata));

@@ -31,6 +31,8 @@ export interface BudgetUsage {
 
 const INPUT_OF_MEMORY = 3 / 4;
 const ANSWERS_OF_REST = 3 / 4;
+/** The part of a key's share that one request's estimate may take. With all of it, any other call would block the request. */
+const ESTIMATE_OF_SHARE = 7 / 8;
 const ENQUEUES_OF_TASKS = 1 / 4;
 /**
  * The most tasks that all running enqueues may hold while lease calls lack capacity (see `SHORT_MS`). It is also the
@@ -171,13 +173,13 @@ export class Budgets {
   // ── memory ────────────────────────────────────────────────────────────────────────────────────────────────────
 
   /**
-   * Caps `bytes`, so that one request reserves at most its API key's share of `pool`. `fitsShare` is not enough,
+   * Caps `bytes`, so that one request reserves less than its API key's share of `pool`. `fitsShare` is not enough,
    * because it admits a key's only request at any size. That request could then hold the whole pool (Q10).
    * @param own how much of the pool the request has reserved already
    */
   withinShare({ share }: Account, pool: MemoryPool, bytes: number, own: number): number {
     const limit = pool === this.rest && share < 1 ? pool.limit * ANSWERS_OF_REST : pool.limit;
-    return Math.max(0, Math.min(bytes, Math.floor(share * limit) - own));
+    return Math.max(0, Math.min(bytes, Math.floor(share * limit * ESTIMATE_OF_SHARE) - own));
   }
 
   /** Reserves memory for a request. @throws QueueError `body-too-large` if it can never fit; `busy` */
