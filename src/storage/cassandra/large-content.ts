@@ -61,6 +61,13 @@ function newValuesOf({ table, before, after }: Change): readonly NewValue[] {
   );
 }
 
+/** Returns a test for whether a value is a copy from an earlier row of its task. */
+function movedAmong(changes: readonly Change[]): (value: NewValue) => boolean {
+  const earlier = changes.flatMap(({ table, before }) => (hasParts(table) && before !== null ? (before as Task) : []));
+  const byUid = new Map(earlier.map((task) => [task.uid, task]));
+  return ({ task, column, content }) => byUid.get(task.uid)?.[column] === content;
+}
+
 /** Whether the values fit into a journal record. It first tries a cheap upper bound of three bytes per character. */
 function fitIntoRecord(values: readonly NewValue[]): boolean {
   const fitBy = (bytesOf: (content: Content) => number): boolean =>
@@ -76,7 +83,10 @@ const cellOf = (table: Table, key: object, column: string): string =>
 export class LargeContent {
   readonly #writer: TableWriter;
   readonly #runtime: Runtime;
-  /** Paces the writes ahead. Writes that a commit waits for bypass it. */
+  /**
+   * Paces the writes ahead of tasks that move to another row. A timer or a small call can start any number of them.
+   * Other content comes in a request, and its API key paces it.
+   */
   readonly #window: TransferWindow;
   /** The latest content from `writeAhead`, by task and column (`cellOf`). `#takeAhead` claims it for a commit. */
   readonly #ahead = new Map<string, WrittenAhead>();
@@ -94,7 +104,8 @@ export class LargeContent {
     const inCommit = new Set(fitIntoRecord(smaller) ? smaller : []);
     const ahead = values.filter((value) => !inCommit.has(value));
     if (ahead.length === 0) return null;
-    const writes = ahead.map(({ table, task, column }) => this.#writeAhead(table, task, column, nextTime()));
+    const isMoved = movedAmong(changes);
+    const writes = ahead.map((value) => this.#writeAhead(value, isMoved(value), nextTime()));
     const checkFailures = (outcomes: readonly PromiseSettledResult<unknown>[]): void => {
       const failure = outcomes.find((outcome) => outcome.status === 'rejected');
       const failed = ahead.filter((_, index) => outcomes[index]!.status === 'rejected');
@@ -155,10 +166,11 @@ export class LargeContent {
     for (const [cell, { table, task }] of this.#ahead) if (isMoving(table, task)) this.#ahead.delete(cell);
   }
 
-  #writeAhead(table: Table, task: Task, column: ContentColumn, time: number): WriteAhead {
+  #writeAhead({ table, task, column, content }: NewValue, isMoved: boolean, time: number): WriteAhead {
     const cell = cellOf(table, task, column);
     const chunks = this.#newChunks(task, column, time);
-    const written = this.#window.run(task.topic, chunks.content.length, () => this.#write(table, task, chunks));
+    const write = () => this.#write(table, task, chunks);
+    const written = isMoved ? this.#window.run(task.topic, content.length, write) : write();
     const ahead: WrittenAhead = { table, task, chunks: null, isUsed: false };
     this.#ahead.set(cell, ahead);
     return {
