@@ -30,7 +30,8 @@ export interface Compared {
   readonly order: { readonly ordered: boolean; readonly stopAtDead: boolean };
 }
 
-const ON_DUPLICATE = ['keep', 'again', 'replace', 'replace', 'debounce', 'debounce'] as const;
+const MESSAGE_IDS = ['a', 'b', 'é', 'debounced0', 'debounced1'];
+const ON_DUPLICATE = ['keep', 'again', 'replace', 'replace'] as const;
 
 const codeOf = (error: QueueError) => error.code ?? Promise.reject(error);
 const outcomeOf = (call: Promise<unknown>): Promise<string> => call.then(() => 'ok', codeOf);
@@ -186,12 +187,17 @@ export class Comparison {
   };
 
   #input(): TaskInput {
-    const { messageId } = this.#maybe(0.8, 'messageId', ['a', 'b', 'c', 'd', 'é']);
+    const { messageId } = this.#maybe(0.8, 'messageId', MESSAGE_IDS);
+    // The audit (`audit.ts`) lets only a task whose id begins with `debounced` give that id away while it runs.
+    const isDebounced = messageId?.startsWith('debounced') && this.#random.chance(0.7);
     // A task that waits for a running one gets no time to live, because no timer ends it before that task has ended.
     const ttlChance = this.reference.runningWith(messageId) === null ? 0.4 : 0;
     return {
       payload: this.#payload(),
-      ...(messageId !== undefined && { messageId, onDuplicate: this.#random.pick(ON_DUPLICATE) }),
+      ...(messageId !== undefined && {
+        messageId,
+        onDuplicate: isDebounced ? 'debounce' : this.#random.pick(ON_DUPLICATE),
+      }),
       ...this.#maybe(0.3, 'priority', [0, 9]),
       ...this.#maybe(0.3, 'delayMs', [0, 5_000, 30_000, 200_000].map(this.#inUnits)),
       ...this.#maybe(0.2, 'maxDelayMs', [0, 8_000, 50_000].map(this.#inUnits)),
