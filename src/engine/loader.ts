@@ -257,8 +257,8 @@ export class Loader {
     const { store, state } = this.#context;
     const { table, keys } = request as { readonly table: CachedTable; readonly keys: readonly never[] };
     const read = (some: readonly never[]) => {
-      const request = { table, keys: some };
-      return this.#transfer(topicOf([request]), this.largeBytesOf([request]), () => store.read(table, some));
+      const requests = [{ table, keys: some }];
+      return this.#transfer(topicOf(requests), this.largeBytesOf(requests), () => store.read(table, some));
     };
     const load = (some: readonly never[]): Promise<unknown> =>
       this.#read(
@@ -311,10 +311,7 @@ export class Loader {
   /** Runs a read of about `bytes` of large rows. A large read of a remote store waits for the transfer window. */
   #transfer<T>(topic: string, bytes: number, read: () => Promise<T>): Promise<T> {
     if (this.#context.store.shards === 1 || bytes < KNOBS.leastReservedBytes) return read();
-    return this.#window.run(topic, bytes, () => {
-      this.#checkOwner('topic', { topic });
-      return read();
-    });
+    return this.#window.run(topic, bytes, read);
   }
 
   /**

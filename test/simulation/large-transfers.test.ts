@@ -4,6 +4,7 @@ import { KNOBS } from '../../src/core/knobs.ts';
 import { formatLeaseToken } from '../../src/core/lease-token.ts';
 import { CassandraStore } from '../../src/storage/cassandra/store.ts';
 import { TableWriter } from '../../src/storage/cassandra/table-writer.ts';
+import { wideTableOf } from '../../src/storage/cassandra/wide-tables.ts';
 import { times } from '../support/times.ts';
 import { inCluster } from './story.ts';
 
@@ -54,4 +55,12 @@ test('one large task does not make the reads of the small tasks before it take t
     const reads = watchConcurrency(CassandraStore.prototype, 'readRange', (table) => table === 'task');
     await Promise.all(topics.map((topic) => queue.lease({ topics: [topic], max: 10 })));
     expect(reads.peak).toBeGreaterThan(FITTING);
+  }));
+
+test('the scanner reads the large tasks of other owners too', () =>
+  inCluster({ ...CLUSTER, servers: 2, timeScale: 1 }, async ({ queue, loop, servers, data }) => {
+    await Promise.all(TOPICS.slice(0, 8).map((topic) => queue.enqueue(topic, { payload, delayMs: 3_600_000 })));
+    await loop.sleep(60_000);
+    const slices = data.rowsOf(wideTableOf('scanner'));
+    expect(slices.filter(({ lastFinishedAt }) => Number(lastFinishedAt) > servers.clock - 30_000)).toHaveLength(2);
   }));
