@@ -104,3 +104,13 @@ test('a forwarded enqueue counts with its parsed size, and as uncommitted', asyn
   expect(server.budgets.usage().memory.input.now).toBeGreaterThan(500_000);
   expect(server.budgets.accounts.peers.uncommittedBytes.normal).toBeGreaterThan(30_000);
 });
+
+test.each([
+  ['e', 3],
+  ['€', 6],
+  ['\u0001', 6],
+])('a body with the character %j counts %d times', async (character, factor) => {
+  const { server, occupy } = await start({});
+  await occupy(1, 'enqueue', ['t', { payload: character + 'x'.repeat(100_000) }]);
+  expect(Math.round(server.budgets.usage().memory.input.now / 100_000)).toBe(factor);
+});

@@ -206,9 +206,8 @@ function takeByTier(engine: Engine, call: Call, width: number): boolean {
       if (isFull(call)) break;
     }
     throwMisses(call);
-    // Less urgent tasks must not overtake a declined one. An empty long poll goes on, because no event would wake it.
-    const hasDeclined = topics.some((topic) => call.shares.get(topic)?.isDeclined);
-    if (hasDeclined && (call.tasks.length > 0 || request.waitMs === 0)) break;
+    // Less urgent tasks must not overtake a declined one.
+    if (topics.some((topic) => call.shares.get(topic)?.isDeclined)) break;
     // Nor may they overtake the topics beyond `width`, if some of the first ones had only stale tasks.
     if (topics.length === width && call.ended.length + call.skipped > 0) break;
     call.awaitsFeeder =

@@ -201,8 +201,8 @@ export class LeaseWaiters {
   }
 
   /**
-   * Serves the woken waiters, one API key after the other. It then offers their topics again, and repeats until no more waiters wake.
-   * When `KNOBS.searchesPerCommit` is used up, the remaining wide waiters stay woken until the next commit.
+   * Serves the woken waiters, one API key after the other. It then offers their topics again, and repeats until no more
+   * waiters wake. When `KNOBS.searchesPerCommit` is used up, the remaining wide waiters stay woken until the next commit.
    * @param isFull whether the commit has no room for more leases. All remaining waiters then stay woken
    */
   serve(isFull: () => boolean): void {
