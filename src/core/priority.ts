@@ -46,3 +46,11 @@ export function prioritiesOf(tier: number, { ordered, buckets, bands }: TopicSet
   const [from, next] = bands.slice(tier);
   return from === undefined ? unused : next === undefined ? `${from} and up` : `${from} to ${next - 1}`;
 }
+
+/** Converts a set of tiers to a bit set. @param tiers null: all tiers */
+export function tierBits(tiers: ReadonlySet<number> | null): number {
+  if (tiers === null) return (1 << TIERS) - 1;
+  let bits = 0;
+  for (const tier of tiers) bits |= 1 << tier;
+  return bits;
+}

@@ -15,6 +15,7 @@ import { minimalPrefixes } from '../../core/api-key.ts';
 import { ALL_TIERS, TIERS } from '../../core/bounds.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { fnv1a, shardOf } from '../../core/message-keys.ts';
+import { tierBits } from '../../core/priority.ts';
 import { pause } from '../../core/runtime.ts';
 import type { Waiter } from '../scheduling/lease-waiters.ts';
 import { allowsPrefetch, type Selection } from '../scheduling/ready-topics.ts';
@@ -393,7 +394,7 @@ export class Feeder {
 
   #feedsOfTiers({ prefixes, tiers, key }: Selection): readonly Feed[] {
     const lanes = this.#engine.state.prefixes.lanes;
-    if (tiers !== null && ![...tiers].some((tier) => lanes & (1 << tier))) return [];
+    if (tiers !== null && (lanes & tierBits(tiers)) === 0) return [];
     const ofTiers = nameOfTiers(tiers);
     return (prefixes.length > 1 ? minimalPrefixes(prefixes) : prefixes).map((prefix) => {
       const name = `${ofTiers}:${prefix}`;

@@ -6,10 +6,10 @@
  * A round is *complete* if it has reached the last name, and no leasable topic was parked meanwhile. The feed then
  * stops reading until `invalidate` reports a newly parked topic.
  */
-import { TIERS } from '../../core/bounds.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { shardOf } from '../../core/message-keys.ts';
 import { afterName, afterPrefix } from '../../core/names.ts';
+import { tierBits } from '../../core/priority.ts';
 import { lanesIn } from '../../storage/indexes.ts';
 import type { Topic } from '../state/topic.ts';
 import { TopicsLoadingError, type TopicsUnavailableError } from '../unavailable-topics.ts';
@@ -83,7 +83,7 @@ export class Feed {
     this.name = name;
     this.prefix = prefix;
     this.tiers = tiers;
-    this.#lanes = tiers === null ? (1 << TIERS) - 1 : [...tiers].reduce((bits, tier) => bits | (1 << tier), 0);
+    this.#lanes = tierBits(tiers);
   }
 
   /** Whether each leasable topic of a shard is already among the ready topics or in the line. */

@@ -9,6 +9,7 @@ import type { CheckedLease } from '../../api/validate.ts';
 import { minimalPrefixes } from '../../core/api-key.ts';
 import { TIERS } from '../../core/bounds.ts';
 import { KNOBS } from '../../core/knobs.ts';
+import { tierBits } from '../../core/priority.ts';
 import type { Topic } from '../state/topic.ts';
 import { PrefixIndex } from '../util/prefix-index.ts';
 import { addTo, deleteFrom } from '../util/set-index.ts';
@@ -54,15 +55,10 @@ type Group = ReadonlySet<Waiter>;
 const keyOf = ({ request }: Waiter): string => request.key?.id ?? '';
 
 /** The bit set of all tiers. */
-const ANY_TIER = (1 << TIERS) - 1;
+const ANY_TIER = tierBits(null);
 
 /** The tiers that a waiter asks for, as a bit set. */
-function tiersOf({ request: { tiers } }: Waiter): number {
-  if (tiers === null) return ANY_TIER;
-  let bits = 0;
-  for (const tier of tiers) bits |= 1 << tier;
-  return bits;
-}
+const tiersOf = ({ request }: Waiter): number => tierBits(request.tiers);
 
 /** A bit beyond those of the tiers. In `#exhausted`, it says that all waiters of a group are woken. */
 const ALL_WOKEN = 1 << TIERS;
