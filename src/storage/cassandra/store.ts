@@ -40,7 +40,7 @@ import { RowBuffer } from './row-buffer.ts';
 import { type Shard, ShardTable } from './shard-table.ts';
 import { TableWriter } from './table-writer.ts';
 import { TokenRangeWalk } from './token-range-walk.ts';
-import { headColumnsOf, META } from './wide-tables.ts';
+import { HEAD_COLUMNS, META } from './wide-tables.ts';
 import { FLUSH_TIMEOUT_MS, maxRetainedBytes, WriteBehind } from './write-behind.ts';
 
 export class CassandraStore implements AuditableStore {
@@ -155,7 +155,7 @@ export class CassandraStore implements AuditableStore {
   }
 
   readonly readTaskHeads = (from: KeyOf<'task'>, limit: number): Promise<readonly Rows['task'][]> =>
-    this.#tasks(from, limit, from.id + limit, headColumnsOf('task')) as Promise<readonly Rows['task'][]>;
+    this.#tasks(from, limit, from.id + limit, HEAD_COLUMNS.task) as Promise<readonly Rows['task'][]>;
 
   /** Reads tasks of a log, from as many segments as needed. It reads no segment that begins at `endId` or later. */
   #tasks(
@@ -187,7 +187,7 @@ export class CassandraStore implements AuditableStore {
     if (!this.#mayRead('delayed')) await this.#untilReadable('delayed');
     return this.#buffer.during(async () => {
       const read = this.#rangeRead('delayed', '>=', from);
-      await read.fetch(limit, onlyHeads ? headColumnsOf('delayed') : undefined);
+      await read.fetch(limit, onlyHeads ? HEAD_COLUMNS.delayed : undefined);
       const rows = read.rows() as readonly Rows['delayed'][];
       const last = rows.length > limit ? rows[limit - 1]! : (read.last as KeyOf<'delayed'> | null);
       return { rows: rows.slice(0, limit), next: last && delayedAfter(last) };

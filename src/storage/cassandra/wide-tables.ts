@@ -146,6 +146,7 @@ export const wideTableOf = (table: Table): WideTable => OF_ENGINE.get(table === 
 export const WIDE_TABLES: readonly WideTable[] = [...OF_ENGINE.values(), ACTIVE, WAKE, SHARD, SERVER, META, JOURNAL];
 
 const LONG_COLUMNS: readonly string[] = [...CONTENTS, 'metadata', 'history', 'reason', 'messageId'];
-/** The columns of a task that are always short. */
-export const headColumnsOf = (table: 'task' | 'delayed'): readonly string[] =>
+const headColumnsOf = (table: Table): readonly string[] =>
   wideTableOf(table).columns.flatMap(([name]) => (LONG_COLUMNS.includes(name) ? [] : name));
+/** The columns of a task that are always short, by table. */
+export const HEAD_COLUMNS = { task: headColumnsOf('task'), delayed: headColumnsOf('delayed') };
