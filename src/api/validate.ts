@@ -1,4 +1,5 @@
 /** Validates tasks, schedules and lease requests, and converts them to the form that the engine stores. */
+import { minimalPrefixes } from '../core/api-key.ts';
 import { cut } from '../core/attempt-error.ts';
 import {
   CATCH_UP_MS,
@@ -241,6 +242,7 @@ export function checkSchedule(
 /** A lease request that has passed all checks. */
 export interface CheckedLease {
   readonly names: readonly string[] | null;
+  /** Sorted, and disjoint: no prefix begins with another one. */
   readonly prefixes: readonly string[];
   readonly max: number;
   readonly ahead: number;
@@ -304,7 +306,7 @@ export function checkLease(request: LeaseRequest): CheckedLease {
   if (waitMs > 0 && ahead >= max) throw invalid('/ahead', ahead, `less than max (${max}) in a call that waits`, '0');
   return {
     names: selected === undefined ? null : unique(selected.filter((one) => !one.prefix)),
-    prefixes,
+    prefixes: minimalPrefixes(prefixes),
     max,
     ahead,
     maxPerTopic: optionalInteger(request.maxPerTopic, '/maxPerTopic', 1, LEASE_TASKS) ?? Number.POSITIVE_INFINITY,

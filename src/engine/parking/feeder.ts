@@ -11,7 +11,6 @@
  */
 import { LRUCache } from 'lru-cache';
 import type { CheckedLease } from '../../api/validate.ts';
-import { minimalPrefixes } from '../../core/api-key.ts';
 import { ALL_TIERS, TIERS } from '../../core/bounds.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { fnv1a, shardOf } from '../../core/message-keys.ts';
@@ -396,7 +395,7 @@ export class Feeder {
     const lanes = this.#engine.state.prefixes.lanes;
     if (tiers !== null && (lanes & tierBits(tiers)) === 0) return [];
     const ofTiers = nameOfTiers(tiers);
-    return (prefixes.length > 1 ? minimalPrefixes(prefixes) : prefixes).map((prefix) => {
+    return prefixes.map((prefix) => {
       const name = `${ofTiers}:${prefix}`;
       return this.#feeds.get(name, key?.id, () => new Feed(this.#engine, name, prefix, tiers));
     });

@@ -6,7 +6,6 @@
  * serving those waiters.
  */
 import type { CheckedLease } from '../../api/validate.ts';
-import { minimalPrefixes } from '../../core/api-key.ts';
 import { TIERS } from '../../core/bounds.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { tierBits } from '../../core/priority.ts';
@@ -106,7 +105,7 @@ export class LeaseWaiters {
     this.#askedTiers.clear();
     this.#exhausted.clear();
     for (const name of waiter.request.names ?? []) addTo(this.#byName, name, waiter);
-    for (const prefix of minimalPrefixes(waiter.request.prefixes)) this.#byPrefix.add(prefix, waiter);
+    for (const prefix of waiter.request.prefixes) this.#byPrefix.add(prefix, waiter);
     if (this.isStopped) this.remove(waiter);
   }
 

@@ -11,7 +11,6 @@
  */
 import type { CheckedLease } from '../../api/validate.ts';
 import { hasLimits } from '../../core/allowance.ts';
-import { minimalPrefixes } from '../../core/api-key.ts';
 import { TIERS } from '../../core/bounds.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import type { TopicSettings } from '../../core/settings.ts';
@@ -119,14 +118,13 @@ export class ReadyTopics {
 
   #search({ names, prefixes, tiers, max, ahead }: Selection, count: number): readonly Topic[] {
     const search = new RankSearch<Topic>();
-    const ranges = prefixes.length > 1 ? minimalPrefixes(prefixes) : prefixes;
     const treeCount = ahead >= max ? TIERS : 2 * TIERS;
     let selected = 0;
     for (let index = 0; index < treeCount; index++) {
       if (tiers !== null && !tiers.has(index % TIERS)) continue;
       selected |= 1 << index;
       const tree = this.#trees[index]!;
-      if (tree.root !== null) for (const prefix of ranges) search.addRange(tree, prefix);
+      if (tree.root !== null) for (const prefix of prefixes) search.addRange(tree, prefix);
     }
     for (const name of names ?? []) {
       const topic = this.#topics.get(name);
