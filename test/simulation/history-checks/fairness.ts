@@ -4,7 +4,7 @@
  */
 import type { Call } from '../history.ts';
 import { type Facts, name, wasLeasedUnseen } from './facts.ts';
-import { type ReadyInterval, readyIntervals, unrestrictedTopics } from './readiness.ts';
+import { type ReadyInterval, readyIntervals, steadyTopics } from './readiness.ts';
 
 /** The time that the scheduler may take to notice a ready task. */
 const KNOWN_AFTER_MS = 1_000;
@@ -18,7 +18,8 @@ const KNOWN_WHEN_CALM_MS = 150;
 export function highestFirst(facts: Facts): readonly string[] {
   if (!facts.history.calm) return [];
   const violations: string[] = [];
-  const ready = readyIntervals(facts);
+  // Includes topics with limits, because a limit holds back all priorities alike.
+  const ready = readyIntervals(facts, steadyTopics(facts));
   for (const delivery of facts.deliveries) {
     const settings = facts.settings(delivery.topic);
     if (settings.bands !== null || settings.buckets !== null || settings.tierShare !== null) continue;
@@ -44,7 +45,6 @@ export function highestFirst(facts: Facts): readonly string[] {
 /** Q8: a topic with a ready task is skipped for at most one round of the other topics. */
 export function noStarvation(facts: Facts): readonly string[] {
   if (!facts.history.calm) return [];
-  const open = unrestrictedTopics(facts);
   // In one round over all topics, each topic gets as many turns as its weight.
   const turns = [...facts.history.settings.values()].reduce((sum, { weight }) => sum + weight, 0);
   // Evicted topics get only every second turn, which doubles a round. The 4 allows for concurrent calls.
@@ -54,7 +54,6 @@ export function noStarvation(facts: Facts): readonly string[] {
     .filter((call) => served(call).length > 0)
     .sort((a, b) => a.ended!.at - b.ended!.at);
   return readyIntervals(facts).flatMap(({ task, from, to }) => {
-    if (!open.has(task.topic)) return [];
     // The calls that skipped the topic since its last lease. A lease of any of its tasks resets the list, because Q8
     // promises turns to topics, not to tasks.
     let skippedBy: Call<'lease'>[] = [];

@@ -15,23 +15,27 @@ export interface ReadyInterval {
 const CHOSEN_BEFORE_MS = 250;
 const STALLED_BACK_MS = 2_000;
 
-/** Returns the topics that never had a limit, a pause, a purge or a redrive. */
-export function unrestrictedTopics(facts: Facts): ReadonlySet<string> {
-  const open = new Set<string>();
-  for (const [topic, settings] of facts.history.settings) {
-    const { maxInFlight, minIntervalMs, cooldownMs, rate, paused, blockedUntil, ordered } = settings;
-    // In an ordered topic, a ready task may have to wait for an earlier task.
-    if (ordered) continue;
-    if (maxInFlight ?? minIntervalMs ?? cooldownMs ?? rate ?? blockedUntil ?? (paused || null)) continue;
-    open.add(topic);
-  }
+/** Returns the topics that are not ordered, and never had a change of settings, a purge or a redrive. */
+export function steadyTopics(facts: Facts): ReadonlySet<string> {
+  const steady = new Set<string>();
+  // In an ordered topic, a ready task may have to wait for an earlier task.
+  for (const [topic, { ordered }] of facts.history.settings) if (!ordered) steady.add(topic);
   const early = new Set(facts.setup);
   for (const kind of ['configure', 'purge', 'redrive'] as const) {
     for (const call of facts.calls(kind)) {
-      if (!early.has(call.n) && !(kind === 'configure' && onlyResumes(call))) open.delete(call.args.topic);
+      if (!early.has(call.n) && !(kind === 'configure' && onlyResumes(call))) steady.delete(call.args.topic);
     }
   }
-  return open;
+  return steady;
+}
+
+/** Returns the steady topics that have neither a limit nor a pause. */
+export function unrestrictedTopics(facts: Facts): ReadonlySet<string> {
+  const isRestricted = (topic: string): boolean => {
+    const { maxInFlight, minIntervalMs, cooldownMs, rate, paused, blockedUntil } = facts.settings(topic);
+    return Boolean(maxInFlight ?? minIntervalMs ?? cooldownMs ?? rate ?? blockedUntil ?? paused);
+  };
+  return new Set([...steadyTopics(facts)].filter((topic) => !isRestricted(topic)));
 }
 
 /** True for a `configure` call that only unpauses a topic. Such a call cannot hold back a ready task. */
@@ -39,14 +43,13 @@ const onlyResumes = ({ args }: { readonly args: object }): boolean =>
   'patch' in args && JSON.stringify(args.patch) === '{"paused":false}';
 
 /**
- * Returns when tasks were certainly ready, in a run without faults. See `unrestrictedTopics` and `isDisturbed` for the
+ * Returns when the tasks of some steady topics were certainly ready, in a run without faults. See `isDisturbed` for the
  * tasks that it skips.
  */
-export function readyIntervals(facts: Facts): readonly ReadyInterval[] {
-  const open = unrestrictedTopics(facts);
+export function readyIntervals(facts: Facts, topics = unrestrictedTopics(facts)): readonly ReadyInterval[] {
   const intervals: ReadyInterval[] = [];
   for (const task of facts.tasks.values()) {
-    if (!open.has(task.topic) || isDisturbed(facts, task)) continue;
+    if (!topics.has(task.topic) || isDisturbed(facts, task)) continue;
     const accepted = task.attempts.find(({ outcome }) => outcome === 'accepted');
     const { epoch } = facts.history;
     const deliveries = inOrder(facts, task.deliveries);
