@@ -110,6 +110,11 @@ export const KNOBS = {
    * further load, the call yields to the event loop.
    */
   usualLoads: 4,
+  /**
+   * After this many loads, a lease call answers with the tasks that it has. One large task makes all reads of its log
+   * short, so a call for 1,000 tasks could otherwise hold its share of the read budget through 250 reads (Q10).
+   */
+  leaseLoads: 8,
   /** If a log has more ids than this between its cursors, the loader yields to the event loop while it reads them. */
   fewOpenTasks: 10,
   /** The maximum number of message ids that an enqueue prefetches. */

@@ -57,6 +57,20 @@ test('one large task does not make the reads of the small tasks before it take t
     expect(reads.peak).toBeGreaterThan(FITTING);
   }));
 
+test.each(['fair', 'priority'] as const)(
+  'a lease in %s order ends after a few short reads, and skips no task',
+  (order) =>
+    inCluster(CLUSTER, async ({ queue, loop }) => {
+      await queue.enqueue('t', [...times(500, (index) => ({ payload: index, priority: 9 })), { payload, priority: 9 }]);
+      await queue.enqueue('t', { payload: 'less urgent', priority: 0 });
+      await loop.sleep(10_000);
+      const reads = vi.spyOn(CassandraStore.prototype, 'readRange');
+      const tasks = await queue.lease({ topics: ['t'], max: 1_000, order });
+      expect(reads.mock.calls.filter(([table]) => table === 'task')).toHaveLength(KNOBS.leaseLoads);
+      expect(tasks.map((task) => task.payload)).toEqual(times(tasks.length, (index) => index));
+    }),
+);
+
 test('the scanner reads the large tasks of other owners too', () =>
   inCluster({ ...CLUSTER, servers: 2, timeScale: 1 }, async ({ queue, loop, servers, data }) => {
     await Promise.all(TOPICS.slice(0, 8).map((topic) => queue.enqueue(topic, { payload, delayMs: 3_600_000 })));

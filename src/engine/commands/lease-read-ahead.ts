@@ -16,13 +16,22 @@ import { withinBytes } from '../state/steps.ts';
 import { type Log, type Topic, taskIn } from '../state/topic.ts';
 import { logsInOrder, uncachedRetries } from './lease.ts';
 
-/** Runs the decision of a lease call, and counts its cache misses. @throws the errors of `Engine.execute` */
-export async function executeLease(engine: Engine, request: CheckedLease, decide: () => void): Promise<void> {
+/**
+ * Runs the decision of a lease call, and counts its cache misses.
+ * @param decide gets the number of loads so far
+ * @throws the errors of `Engine.execute`
+ */
+export async function executeLease(
+  engine: Engine,
+  request: CheckedLease,
+  decide: (loads: number) => void,
+): Promise<void> {
+  let loads = 0;
   let endMiss: (() => void) | undefined;
   const decideOrCount = (): void => {
     endMiss?.();
     try {
-      decide();
+      decide(loads++);
     } catch (error) {
       if (error instanceof CacheMiss) endMiss = countMiss(engine, error.topic, request);
       throw error;

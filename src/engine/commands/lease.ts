@@ -55,6 +55,8 @@ interface Call {
   bytes: number;
   readonly maxBytes: number;
   readonly misses: LoadRequest[];
+  /** Whether the call has used up `KNOBS.leaseLoads`. It then loads rows only if it has no task yet. */
+  readonly isOutOfLoads: boolean;
   /** The number of tasks that the call expects to lease once the rows in `misses` are loaded. */
   expected: number;
   /** Whether the call has skipped lower tiers, because the feeder may still find parked topics in a higher tier. */
@@ -68,10 +70,11 @@ const BACKLOGGED_BYTES = ANSWER_BYTES / 64;
 
 /**
  * Decides which tasks a call gets.
+ * @param loads how often the call has loaded rows for this decision
  * @returns null if the call has only cleaned up ended tasks or blocked topics, or waits for the feeder. The caller
  * must then decide again
  */
-export function lease(engine: Engine, asked: CheckedLease): readonly Grant[] | null {
+export function lease(engine: Engine, asked: CheckedLease, loads = 0): readonly Grant[] | null {
   const request = withinKeyShare(engine, asked);
   const { env, state, scheduler, feeder } = engine;
   if (engine.commits.isLate) {
@@ -91,6 +94,7 @@ export function lease(engine: Engine, asked: CheckedLease): readonly Grant[] | n
     bytes: 0,
     maxBytes: engine.loader.budget.grantedBytes > KNOBS.grantedBytes ? BACKLOGGED_BYTES : ANSWER_BYTES,
     misses: [],
+    isOutOfLoads: loads >= KNOBS.leaseLoads,
     expected: 0,
     awaitsFeeder: false,
     hasMetBlocked: false,
@@ -162,9 +166,15 @@ function checkAnyUsable({ state, scheduler }: Engine, { names, prefixes }: Check
 const isFull = ({ tasks, expected, bytes, maxBytes, ended, skipped, request }: Call): boolean =>
   tasks.length + expected >= request.max || bytes >= maxBytes || ended.length + skipped >= KNOBS.stepRows;
 
-/** Throws the collected cache misses together, so that one round of reads serves all topics. @throws CacheMiss */
-function throwMisses({ misses }: Call): void {
-  if (misses.length > 0) throw new CacheMiss(misses);
+/**
+ * Throws the collected cache misses together, so that one round of reads serves all topics.
+ * @returns true if the call must instead end with the tasks that it has
+ * @throws CacheMiss
+ */
+function loadOrEnd({ misses, tasks, isOutOfLoads }: Call): boolean {
+  if (misses.length === 0) return false;
+  if (isOutOfLoads && tasks.length > 0) return true;
+  throw new CacheMiss(misses);
 }
 
 /** Whether the worker will keep the call's next task in its buffer, instead of starting it at once. */
@@ -205,7 +215,7 @@ function takeByTier(engine: Engine, call: Call, width: number): boolean {
       if (share.count > count) feeder.countTurns(selection, topic, 1);
       if (isFull(call)) break;
     }
-    throwMisses(call);
+    if (loadOrEnd(call)) break;
     // Less urgent tasks must not overtake a declined one.
     if (topics.some((topic) => call.shares.get(topic)?.isDeclined)) break;
     // Nor may they overtake the topics beyond `width`, if some of the first ones had only stale tasks.
@@ -238,8 +248,7 @@ function takeInRounds(engine: Engine, call: Call, width: number): boolean {
   for (let limit = tasksPerTurn; !isFull(call); limit = request.max) {
     const before = call.tasks.length;
     for (const share of shares) take(engine, call, share, share.logs, limit * share.topic.settings.weight);
-    throwMisses(call);
-    if (call.tasks.length === before) break;
+    if (loadOrEnd(call) || call.tasks.length === before) break;
   }
   for (const { topic, count } of shares)
     if (count > 0) feeder.countTurns(request, topic, Math.ceil(count / tasksPerTurn));

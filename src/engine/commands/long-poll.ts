@@ -156,8 +156,8 @@ class LongPoll {
    * Tries to lease, and enters the next state without an `await` in between. So no task can arrive unnoticed between an
    * empty result and the start of the wait.
    */
-  readonly #decide = (): void => {
-    const tasks = lease(this.#engine, this.#request);
+  readonly #decide = (loads = 0): void => {
+    const tasks = lease(this.#engine, this.#request, loads);
     this.#engine.state.undo.afterDecision(() => this.#onDecided(tasks));
   };
 

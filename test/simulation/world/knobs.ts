@@ -31,6 +31,7 @@ const SMALL: Readonly<Record<keyof Knobs, readonly number[]>> = {
   decodingBytes: [500],
   leastReservedBytes: [100],
   smallContentBytes: [100],
+  leaseLoads: [1, 3],
   usualLoads: [0, 1],
   fewOpenTasks: [0, 2],
   prefetchedIds: [1, 2],
