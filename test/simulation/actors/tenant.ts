@@ -60,13 +60,13 @@ export class Tenant extends Client<World> {
     const leaseAll = async (id: string): Promise<number> => {
       const key = { ...KEY, id };
       const before = ack.length;
-      // Retries while the answer is empty. After a failover, a server returns no tasks until it knows the new owner.
-      await this.#expect("the owner's answer", true, async (queue) => {
+      // Leases until the key is refused. An answer may be short, or empty until the server knows the topic's new owner.
+      await this.#expect("the owner's refusal", true, async (queue) => {
         const tasks = await (queue.onBehalfOf?.(key) ?? queue)
           .lease({ topics: [topic], max: 100, key })
           .catch(nullIf('busy'));
         ack.push(...(tasks ?? []).map(({ leaseId }) => ({ leaseId })));
-        return tasks?.length !== 0;
+        return tasks === null;
       });
       return ack.length - before;
     };
