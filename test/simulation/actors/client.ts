@@ -9,7 +9,7 @@ import type { ServerQueue, Servers } from '../world/servers.ts';
 /** The state that all actors share. `slow/faults/support/actor-load.ts` implements it for real servers. */
 export interface ActorWorld {
   readonly loop: Readonly<Pick<EventLoop, 'now' | 'sleep'>>;
-  readonly servers: Pick<Servers, 'call'>;
+  readonly servers: Pick<Servers, 'call' | 'clock'>;
   readonly scenario: Scenario;
   /** True once faults have stopped. Each actor then finishes its current call and exits. */
   quiet: boolean;

@@ -1,7 +1,7 @@
 import { drawLimits, prefixOf } from '../scenario.ts';
 import { Client } from './client.ts';
 
-/** An actor that makes random admin calls: it reads, cancels, reschedules, redrives, pauses and purges. */
+/** An actor that makes random admin calls: it reads, cancels, reschedules, redrives, pauses, blocks and purges. */
 export class Operator extends Client {
   async run(): Promise<void> {
     while (!this.world.quiet) {
@@ -26,6 +26,7 @@ export class Operator extends Client {
       redrive: 6,
       pause: 3,
       limits: this.world.scenario.limits ? 4 : 0,
+      block: this.world.scenario.limits ? 3 : 0,
       why: this.world.scenario.limits ? 20 : 0,
       purge: 1,
     });
@@ -89,6 +90,12 @@ export class Operator extends Client {
       case 'limits':
         await this.configure(topic, drawLimits(random));
         return;
+      case 'block': {
+        // No call lifts the block, so a timer must wake the topic.
+        const blockedUntil = Math.ceil(this.world.servers.clock + random.exponential(random.pick([300, 3_000])));
+        await this.configure(this.#topicOrPrefix(topic), { blockedUntil });
+        return;
+      }
       case 'why':
         await this.why(topic);
         return;

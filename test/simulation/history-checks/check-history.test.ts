@@ -532,6 +532,12 @@ describe('Q9: limits', () => {
       .call('configure', 15, { topic: 't', patch: { paused: false } }, ok(null));
     expect(story.lease(20, [{ index: 1 }]).broken()).toEqual(['Q9']);
   });
+  test.each(['t', '*'])('a lease before the block of %s has ended', (topic) => {
+    const story = () => limited({}).call('configure', 10, { topic, patch: { blockedUntil: EPOCH + 50 } }, ok(null));
+    const leasedAt = (at: number) => story().lease(at, [{ index: 1 }]);
+    expect(leasedAt(20).broken()).toEqual(['Q9']);
+    expect(leasedAt(50).broken()).toEqual([]);
+  });
   test('the latest limit applies, or either of two concurrent limits', () => {
     const story = (secondAt: number): HistoryBuilder =>
       limited({})

@@ -1,6 +1,8 @@
 /** Q9: the limits of a topic hold over all servers, also across a failover. */
+import type { Limit } from '../../../src/core/allowance.ts';
 import type { TopicSettings } from '../../../src/core/settings.ts';
 import type { AnyCall } from '../history.ts';
+import { prefixOf } from '../scenario.ts';
 import {
   type Delivery,
   earliestExpiry,
@@ -243,7 +245,19 @@ function pauses(facts: Facts, topic: string, deliveries: readonly Delivery[]): r
   );
 }
 
-type Limit = 'maxInFlight' | 'minIntervalMs' | 'cooldownMs' | 'rate' | 'paused';
+/** Reports tasks that were leased before `blockedUntil`. A topic without a value of its own has that of its prefix. */
+function blocks(facts: Facts, topic: string, deliveries: readonly Delivery[]): readonly string[] {
+  return deliveries.flatMap(({ call, claimedAt }) => {
+    const values = (prefix?: string) => valuesOf(facts, topic, 'blockedUntil', call.began.at, call.ended!.at, prefix);
+    const until = loosest(
+      values().flatMap((own) => own ?? values(prefixOf(topic))),
+      Math.min,
+    );
+    if (until === null || claimedAt >= until) return [];
+    return [`Q9: ${name(call)} got a task of ${topic} ${until - claimedAt} ms before its block ended`];
+  });
+}
+
 type Check = (facts: Facts, topic: string, deliveries: readonly Delivery[]) => readonly string[];
 const CHECKS: readonly (readonly [Limit, Check])[] = [
   ['maxInFlight', inFlight],
@@ -251,4 +265,5 @@ const CHECKS: readonly (readonly [Limit, Check])[] = [
   ['rate', rates],
   ['cooldownMs', cooldowns],
   ['paused', pauses],
+  ['blockedUntil', blocks],
 ];

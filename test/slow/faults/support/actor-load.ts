@@ -57,7 +57,12 @@ export class ActorLoad {
         },
         sleep: (ms) => wait(Math.max(0, ms)),
       },
-      servers: { call: this.#call },
+      servers: {
+        call: this.#call,
+        get clock() {
+          return Date.now();
+        },
+      },
       scenario: drawLoad(this.#random.fork()),
       ...{ quiet: false, lastDueAt: 0, enqueued: [], nextToken: () => ++tokens },
     };
