@@ -199,7 +199,14 @@ class Upload:
         self.path = f"/data/{self.path}"
 
 
-@pytest.mark.parametrize("payload", [Login(token=pydantic.SecretStr("abc")), Cleanup(dry_run=True), Upload("a")])
+@dataclass
+class Holiday:
+    day: date
+
+
+@pytest.mark.parametrize(
+    "payload", [Login(token=pydantic.SecretStr("abc")), Cleanup(dry_run=True), Upload("a"), Holiday(LATER)]
+)
 def test_a_payload_that_would_arrive_changed_is_refused(client: Client, topic: str, payload: object) -> None:
     typed: Topic[object, object] = Topic(topic, payload=type(payload))
     with pytest.raises(QueueError, match="rebuilds unchanged"):

@@ -65,20 +65,22 @@ def from_json(hint: Any, value: Any) -> Any:
 
 
 def encode_payload(hint: Any, value: object) -> bytes:
-    """The field that carries a payload. Raises QueueError `invalid-input` if `from_json` would change its data."""
+    """The field that carries a payload. Raises QueueError `invalid-input` if `from_json` would fail or change it."""
     field = encode_content("payload", value)
     # A plain dict may stand in for a class, and leave fields to their defaults.
     is_stand_in = type(value) is dict and get_origin(_unwrapped(hint)) not in _DICTS
     if hint is None or is_stand_in or field.startswith(b'"payloadBase64"'):
         return field
     sent = json.loads(b"{%s}" % field)["payload"]
+    rule = "a value that its topic's type rebuilds unchanged from JSON"
     try:
         rebuilt = from_json(hint, sent)
         if rebuilt == value or (_MASKED not in field and _json_of(rebuilt) == sent):
             return field
-    except Exception:
-        return field  # The worker meets the same error, and reports it.
-    rule = "a value that its topic's type rebuilds unchanged from JSON"
+    except Exception as error:
+        # Each worker would meet the same error, until the task is a dead letter.
+        example = "a value of the topic's class, whose fields have their declared types, imported at run time"
+        raise invalid("/payload", f"this {type(value).__name__}", f"{rule} ({error!r})", example) from error
     example = "a class without a SecretStr, a one-way alias, or a constructor that changes its fields each time"
     raise invalid("/payload", f"this {type(value).__name__}", rule, example)
 
