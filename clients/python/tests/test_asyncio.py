@@ -124,6 +124,45 @@ def test_a_task_that_waits_behind_blocking_handlers_goes_back_before_its_time_ou
     run(server, body)
 
 
+@pytest.mark.parametrize("limit", [{"max_run": 0.5}, {"lease_time": 1}])
+def test_tasks_that_never_began_go_back_while_the_loop_is_blocked(
+    client: Client, server: Server, topic: str, limit: dict[str, Any]
+) -> None:
+    client.publisher().publish_many(NewTask(topic, number, max_attempts=1) for number in range(3))
+    worker = AsyncClient(server.url)
+    started: list[int] = []
+
+    async def handle(task: AsyncTask[int]) -> None:
+        started.append(task.payload)
+        eventually(lambda: client.topic(topic).counts.ready == 2)
+        worker.start_draining()
+
+    async def main() -> None:
+        run = asyncio.create_task(worker.subscriber(topic, **limit).run(handle, concurrency=3))
+        for _ in range(2):  # One turn starts the worker, and one its slots.
+            await asyncio.sleep(0)
+        eventually(lambda: len(worker._live_workers()[0].leasing.leases) == 3)
+        await run
+
+    asyncio.run(main())
+    assert started == [0]
+    assert [(task.state, task.attempt) for task in client.tasks(topic).tasks if task.payload] == [("ready", 0)] * 2
+
+
+def test_a_task_that_an_iterator_could_not_begin_in_time_keeps_its_attempt(
+    client: Client, server: Server, topic: str
+) -> None:
+    async def body(worker: AsyncClient) -> None:
+        taking = asyncio.create_task(worker.subscriber(topic).next_task())
+        await asyncio.sleep(0)
+        client.publisher().publish(topic, 1, max_run=0.5, max_attempts=1)
+        eventually(lambda: client.topic(topic).counts.leased == 1)
+        eventually(lambda: client.topic(topic).counts.ready == 1)
+        await (await taking).success()
+
+    run(server, body)
+
+
 def test_plain_handlers_and_draining_inside_one(server: Server, topic: str) -> None:
     async def body(client: AsyncClient) -> None:
         published = await client.publisher().publish(topic, 1)

@@ -168,13 +168,15 @@ class AsyncPublisher:
 class AsyncSubscriber(base.BaseSubscriber[Payload, Result]):
     async def next_task(self) -> AsyncTask[Payload]:
         """See `Subscriber.next_task`. For a time limit, use `asyncio.wait_for`: no task is lost."""
-        taker = self._take()
-        try:
-            lease = await awaited(taker)
-        except asyncio.CancelledError:
-            self._leave(taker)
-            raise
-        return AsyncTask(*self._begin(self._use(), lease))
+        while True:
+            taker = self._take(must_claim=True)
+            try:
+                lease = await awaited(taker)
+            except asyncio.CancelledError:
+                self._leave(taker)
+                raise
+            if lease.claim():
+                return AsyncTask(*self._begin(self._use(), lease))
 
     async def __aiter__(self) -> AsyncIterator[AsyncTask[Payload]]:
         """See `Subscriber.__iter__`."""

@@ -70,7 +70,8 @@ async def _run_once(worker: Worker, slot: Slot, handler: BatchHandler) -> None:
         """Returns the handler's error. The slot settles it a few turns later, so that a shutdown can come first."""
         nonlocal fatal
         core = worker.leasing.core
-        if is_abandoned(tasks) or any(lease.has_waited_too_long(core.loop.time()) for lease in leases):
+        now = core.loop.time()
+        if is_abandoned(tasks) or any(lease.has_waited_too_long(now) or not lease.claim() for lease in leases):
             for lease in leases:
                 core.engine.submit(worker.leasing.release, lease)
             return None

@@ -271,9 +271,12 @@ class BaseSubscriber(Generic[Payload, Result]):
                     self._leasing = Leasing(core, self._options)
         return self._leasing
 
-    def _take(self) -> Future[Lease]:
+    def _take(self, must_claim: bool = False) -> Future[Lease]:
+        """must_claim: the caller runs in an event loop, which may be blocked. See `LeaseExtender.offer`."""
         leasing = self._use()
         taker: Future[Lease] = _engine.signal_safe(Future())
+        if must_claim:
+            taker.add_done_callback(lambda done: done.cancelled() or done.exception() or leasing.offer(done.result()))
         leasing.core.engine.submit(leasing.take, taker)
         return taker
 

@@ -6,6 +6,7 @@ import asyncio
 import concurrent.futures
 import contextlib
 import math
+import threading
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
@@ -68,6 +69,9 @@ class Lease:
         self.ends_at = leased_at + lease_seconds
         self.max_run_ms = task.get("maxRunMs")
         """The time-out of the task or its topic. It counts from `leased_at`."""
+        self.offered_at: float | None = None
+        """When the engine handed the task to a caller that must `claim` it."""
+        self._claim = threading.Lock()
         self.started_at: float | None = None
         """When a handler got the task, if its subscriber has a time-out."""
         self.times_out_at = math.inf
@@ -87,6 +91,13 @@ class Lease:
     @property
     def is_last_attempt(self) -> bool:
         return self.task["attempt"] >= self.task["maxAttempts"]
+
+    def claim(self) -> bool:
+        """Decides the race between a handler that begins, and the engine that takes the task back. True for the first.
+
+        Any thread may call this.
+        """
+        return self._claim.acquire(blocking=False)
 
     def has_waited_too_long(self, now: float) -> bool:
         """Whether so much of the time-out has passed that a handler should not begin."""

@@ -118,6 +118,17 @@ class LeaseExtender:
             log.warning("lost task %s of %s: %s", safe_id(lease.task), lease.task["topic"], reason)
         self.abort(lease, reason, kind)
 
+    def offer(self, lease: Lease) -> None:
+        """Notes that a caller is about to begin a task. If its event loop stays blocked, the task goes back."""
+        lease.offered_at = self._loop.time()
+
+    def _take_back(self, lease: Lease) -> bool:
+        """Releases an offered task, unless its handler has begun. Returns whether it has done so."""
+        if lease.offered_at is None or not lease.claim():
+            return False
+        self.release(lease)
+        return True
+
     def start(self, lease: Lease) -> None:
         """Starts the subscriber's time-out."""
         lease.started_at = self._loop.time()
@@ -137,6 +148,8 @@ class LeaseExtender:
             lease.timer = self._loop.call_at(lease.times_out_at, self._time_out, lease, seconds)
 
     def _time_out(self, lease: Lease, seconds: float) -> None:
+        if self._take_back(lease):
+            return
         detail = f"the attempt ran for longer than its time-out of {seconds:g} s"
         if lease.is_open:
             log.warning("timed out task %s of %s after %g s", safe_id(lease.task), lease.task["topic"], seconds)
@@ -154,6 +167,8 @@ class LeaseExtender:
         due: list[Lease] = []
         # Extends settled leases too, because their results may wait for a slow uplink.
         for lease in list(self.leases):
+            if now - (lease.offered_at or now) > self._times.lease:
+                self._take_back(lease)
             if now >= lease.ends_at and lease.is_open:
                 # The handler must stop, because this worker may be cut off while another one has the task.
                 # If the server was down instead, and has kept the lease, the release saves the attempt.

@@ -359,7 +359,10 @@ def take_batch(leasing: Leasing, size: int, wait: float, batch: Future[list[Leas
         if error := takers[0].exception():
             batch.set_exception(error)
         else:
-            batch.set_result([taker.result() for taker in takers if not taker.cancelled() and not taker.exception()])
+            leases = [taker.result() for taker in takers if not taker.cancelled() and not taker.exception()]
+            for lease in leases:
+                leasing.offer(lease)
+            batch.set_result(leases)
         takers.clear()  # Their callbacks refer to this list. The cycle would keep the payloads in memory.
 
     def limit_wait(taker: Future[Lease]) -> None:

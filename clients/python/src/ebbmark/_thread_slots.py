@@ -60,7 +60,7 @@ def run_in_threads(worker: Worker, new_runner: Callable[[], Runner]) -> None:
 
 
 def _run_once(worker: Worker, slot: Slot, handler: BatchHandler, context: contextvars.Context) -> None:
-    leases = [lease for lease in worker.take().result() if lease.is_open]
+    leases = [lease for lease in worker.take().result() if lease.is_open and lease.claim()]
     tasks: list[Task[Any]] = [Task(*worker.subscriber._begin(worker.leasing, lease)) for lease in leases]
     if not tasks:
         return
