@@ -24,7 +24,16 @@ import { type Health, Subscriber } from './subscriber.ts';
 import type { PlainSubscriberOptions, SubscriberOptions } from './subscriber-options.ts';
 import type { TaskOf } from './task.ts';
 import { SchemaRegistry, type TopicSchemas } from './topic-schemas.ts';
-import type { AnyTopics, PayloadOf, ResultOf, TaskInfoOf, TopicName, TopicSelector, Topics } from './topic-types.ts';
+import type {
+  AnyTopics,
+  PayloadOf,
+  ResultOf,
+  TaskInfoOf,
+  TaskPageOf,
+  TopicName,
+  TopicSelector,
+  Topics,
+} from './topic-types.ts';
 import { Warnings } from './warnings.ts';
 import { type WithUnits, withoutUnits } from './with-units.ts';
 
@@ -100,6 +109,11 @@ export class Client<T extends Topics<T> = AnyTopics> extends ClientBase implemen
     id: string,
     options?: WithUnits<Parameters<QueueMethods['task']>[2]>,
   ) => Promise<TaskInfoOf<T, N>>;
+  /** Lists one page of a topic's tasks. */
+  declare readonly tasks: <const N extends string>(
+    topic: N,
+    options?: WithUnits<Parameters<QueueMethods['tasks']>[1]>,
+  ) => Promise<TaskPageOf<T, N>>;
   /** Reads the task that has a message id. @throws QueueError `task-not-found` */
   declare readonly taskByMessageId: <const N extends TopicName<T>>(
     topic: N,

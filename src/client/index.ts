@@ -33,6 +33,7 @@ export type {
   PayloadOf,
   ResultOf,
   TaskInfoOf,
+  TaskPageOf,
   TopicName,
   TopicSelector,
   Topics,

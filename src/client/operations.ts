@@ -42,7 +42,7 @@ export const CLIENT_OPERATIONS = [
 
 type Loose<List extends readonly unknown[]> = { [I in keyof List]: WithUnits<List[I]> };
 /** The operations that `Client` declares by hand, because their types depend on the topic. */
-type Typed = 'task' | 'taskByMessageId' | 'setSchedule';
+type Typed = 'task' | 'tasks' | 'taskByMessageId' | 'setSchedule';
 type OfQueue = Pick<QueueMethods, Exclude<ClientOperation & keyof QueueMethods, Typed>>;
 
 /**

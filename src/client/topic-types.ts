@@ -2,7 +2,7 @@
  * The types of payloads and results, by topic. They exist only in the compiler; `topic-schemas.ts` checks at run time.
  */
 import type { StandardSchemaV1 } from '@standard-schema/spec';
-import type { TaskInfo } from '../api/queue.ts';
+import type { TaskInfo, TaskPage } from '../api/queue.ts';
 
 /** The types of one topic. Both are JSON values or bytes. */
 export interface TopicType {
@@ -30,9 +30,11 @@ export type NameOf<K> = K extends `${infer Prefix}*` ? `${Prefix}${string}` : K 
 /** All topics that are defined. */
 export type TopicName<T> = NameOf<keyof T>;
 
-/** The prefixes that contain a name: `a/*` and `a/b/*` for `a/b/c`. */
-type PrefixesOf<Name, Before extends string = ''> = Name extends `${infer Part}/${infer Rest}`
-  ? `${Before}${Part}/*` | PrefixesOf<Rest, `${Before}${Part}/`>
+/** The prefixes of a name that end with a separator: `a/*` and `a/b:*` for `a/b:c`. */
+type PrefixesOf<Name, Separator = '/' | ':' | '.' | '-' | '_', Before extends string = ''> = Separator extends string
+  ? Name extends `${infer Part}${Separator}${infer Rest}`
+    ? `${Before}${Part}${Separator}*` | PrefixesOf<Rest, Separator, `${Before}${Part}${Separator}`>
+    : never
   : never;
 
 /** What a subscriber can ask for: a defined topic, or a prefix of defined topics. */
@@ -87,4 +89,9 @@ export type Selected<T, N> =
 export type TaskInfoOf<T, N> = Omit<TaskInfo, 'payload' | 'result'> & {
   readonly payload: Input<Definition<T, N>>;
   readonly result: ResultOf<T, N> | null;
+};
+
+/** A page of tasks. They have the types of the topic `N`, if it is defined. */
+export type TaskPageOf<T, N> = Omit<TaskPage, 'tasks'> & {
+  readonly tasks: readonly (N extends TopicName<T> ? TaskInfoOf<T, N> : TaskInfo)[];
 };

@@ -124,6 +124,15 @@ onBoth('typed topics', (it) => {
     }
   });
 
+  it('reach a prefix with any separator, and the tasks of a page', async ({ connect, client: untyped }) => {
+    const client = connect<{ 'user:new': { payload: Mail }; 'user:gone': { payload: number } }>();
+    await client.publisher().publish('user:new', { to: 'ada' });
+    expectTypeOf((await client.tasks('user:new')).tasks[0]!.payload).toEqualTypeOf<Mail>();
+    expect((await untyped.tasks('user:new')).tasks[0]!.payload.to).toBe('ada');
+    void client.subscriber('user:*').run((task) => void expectTypeOf(task.payload).toEqualTypeOf<Mail | number>());
+    await client.drained('user:new');
+  });
+
   it('are optional, also for a generic name', async ({ publisher }) => {
     const send = <N extends string>(topic: N, payload: unknown) => publisher.publish(topic, payload);
     expect(await send('t', 1)).toMatchObject({ topic: 't' });
