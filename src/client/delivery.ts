@@ -142,10 +142,13 @@ export class Delivery implements Task, LeaseListener {
     return this.#begunAt === null ? 0 : Math.round((this.#settledAt ?? performance.now()) - this.#begunAt);
   }
 
-  /** Whether so much of the task's time-out has passed that its handler should not begin. */
+  /** How much of the task's time-out may pass before its handler begins. */
+  get maxWaitMs(): number {
+    return Math.max(WAIT_FOR_START.ms, (this.maxRunMs ?? Number.POSITIVE_INFINITY) * WAIT_FOR_START.share);
+  }
+
   get hasWaitedTooLong(): boolean {
-    const limitMs = Math.max(WAIT_FOR_START.ms, (this.maxRunMs ?? Number.POSITIVE_INFINITY) * WAIT_FOR_START.share);
-    return performance.now() - this.#lease.arrivedAt > limitMs;
+    return performance.now() - this.#lease.arrivedAt > this.maxWaitMs;
   }
 
   get hasEnded(): boolean {
@@ -196,7 +199,7 @@ export class Delivery implements Task, LeaseListener {
     }
     this.#host.report(reason, 'attempt', this);
     const nack = { reason: reason.message, timedOut: true, ranMs: this.ranMs };
-    void this.#inBackground(this.#settle('nack', () => this.#host.settlements.nack(this.#lease.leaseId, nack)));
+    void this.#inBackground(this.#settle('nack', () => this.#host.settlements.nack(this.#lease, nack)));
     this.#abortSignal(reason);
   }
 
@@ -242,14 +245,14 @@ export class Delivery implements Task, LeaseListener {
   }
 
   readonly success = (result?: unknown): Promise<void> => {
-    return handled(this.#settle('ack', () => this.#host.settlements.ack(this.#lease.leaseId, result, this.ranMs)));
+    return handled(this.#settle('ack', () => this.#host.settlements.ack(this.#lease, result, this.ranMs)));
   };
 
   readonly fail = (reason: unknown, change: TaskChange = {}): Promise<void> => {
     // Releases the task if a drain has interrupted the handler, so that the failure costs no attempt.
     if (this.#graceTimer !== undefined) return this.release(change);
     const nack = { ...nackOf(reason), ranMs: this.ranMs };
-    return handled(this.#settle('nack', () => this.#host.settlements.nack(this.#lease.leaseId, nack, change)));
+    return handled(this.#settle('nack', () => this.#host.settlements.nack(this.#lease, nack, change)));
   };
 
   readonly release = (change: TaskChange = {}): Promise<void> => {
@@ -259,7 +262,7 @@ export class Delivery implements Task, LeaseListener {
   readonly snooze = (ms: number | Duration, change: TaskChange = {}): Promise<void> => {
     if (ms == null) throw invalid('/delayMs', ms, 'milliseconds, or a number with a unit', '"30s"');
     const { delayMs } = withoutUnits<{ delayMs: number }>({ delayMs: typeof ms === 'number' ? Math.max(0, ms) : ms });
-    return handled(this.#settle('release', () => this.#host.settlements.release(this.#lease.leaseId, delayMs, change)));
+    return handled(this.#settle('release', () => this.#host.settlements.release(this.#lease, delayMs, change)));
   };
 
   readonly saveProgress = (position: unknown): Promise<void> => {

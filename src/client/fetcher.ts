@@ -15,6 +15,7 @@ import { aheadWithin } from '../core/quota.ts';
 import { callIn } from '../telemetry/spans.ts';
 import { AdaptiveLimit } from './adaptive-limit.ts';
 import { AutomaticPrefetch } from './automatic-prefetch.ts';
+import { watchForBlock } from './block-watch.ts';
 import { ConfiguredPrefetch } from './configured-prefetch.ts';
 import type { ClientContext } from './context.ts';
 import type { Delivery } from './delivery.ts';
@@ -47,6 +48,8 @@ const BATCH_WAIT_SHARE = 0.1;
 const LAST_POLL_MS = 500;
 /** If downloading an answer uses more than this share of a task's lease or time-out, lease calls get smaller. */
 const DOWNLOAD_SHARE = 0.5;
+/** A task goes back unstarted if its answer may have lain unread for more than this share of its lease. */
+const UNREAD_SHARE = 0.75;
 
 export interface Taker {
   /** When the taker stops waiting, by `performance.now()`. Only a taker that fills a batch has a finite time. */
@@ -72,11 +75,7 @@ type Demand = Pick<LeaseRequest, 'max' | 'ahead' | 'waitMs' | 'topics'>;
 
 export class Fetcher {
   readonly automaticPrefetch = new AutomaticPrefetch();
-  /**
-   * Returns a promise for the next turn of the event loop, if one is overdue. Await it before a task starts. Otherwise
-   * CPU-bound handlers would run back to back in microtasks, and starve acks and extensions.
-   */
-  readonly nextTurn = eventLoopYielder();
+  readonly #overdueTurn = eventLoopYielder();
   readonly #context: ClientContext;
   readonly #settings: SubscriberSettings;
   readonly #host: FetcherHost;
@@ -88,6 +87,8 @@ export class Fetcher {
   readonly #stopped = new AbortController();
   readonly #limit = new AdaptiveLimit(LEASE_TASKS);
   #isAborted = false;
+  /** Whether the queue has ever sent a task with a time-out. */
+  #hasTimeOuts = false;
   #isLeasing = false;
   /** The latest lease call whose `waitMs` ends at a batch's deadline. `takeMany` waits for it; see `LAST_POLL_MS`. */
   #batchPoll = Promise.resolve();
@@ -110,6 +111,23 @@ export class Fetcher {
 
   get takenCount(): number {
     return this.#taken.size;
+  }
+
+  /**
+   * Returns a promise for a callback of the event loop that no other task shares, if tasks have time-outs. Await it
+   * before a task starts. Otherwise a handler could block before the client sees that the previous one has finished.
+   */
+  ownCallback(): Promise<void> | null {
+    return this.#hasTimeOuts ? new Promise((resolve) => setImmediate(resolve)) : null;
+  }
+
+  /**
+   * Returns a promise for the next turn of the event loop, if one is overdue. Await it before a task starts. Otherwise
+   * CPU-bound handlers would run back to back in microtasks, and starve acks and extensions.
+   */
+  nextTurn(): Promise<void> | null {
+    const turn = this.#overdueTurn();
+    return turn && (this.ownCallback() ?? turn);
   }
 
   /** Takes the oldest prefetched task. @returns null if the buffer is empty */
@@ -192,9 +210,10 @@ export class Fetcher {
     const topics = [...topicsAwaitedByDrains()].filter((topic) => this.#subscribesTo(topic)).slice(0, LEASE_TOPICS);
     if (topics.length === 0 || this.#isAborted) return [];
     this.#host.beginWork();
+    const [askedAt, endWatch] = [performance.now(), watchForBlock()];
     try {
-      const askedAt = performance.now();
-      const tasks = this.#deliver(await this.#send({ topics, max, waitMs: 0 }, this.#host.closing), askedAt);
+      const leased = await this.#send({ topics, max, waitMs: 0 }, this.#host.closing);
+      const tasks = this.#deliver(leased, askedAt, endWatch());
       for (const delivery of tasks) {
         if (this.#isAborted) void delivery.giveBack();
         else this.#taken.add(delivery);
@@ -204,6 +223,7 @@ export class Fetcher {
       this.#host.onLeaseError(error);
       return [];
     } finally {
+      endWatch();
       this.#host.endWork();
     }
   }
@@ -247,11 +267,21 @@ export class Fetcher {
     return this.#settings.request.topics?.some(matches) ?? true;
   }
 
-  /** Turns leased tasks into deliveries. Omits tasks that `admitSuspect` holds back as a possible cause of crashes. */
-  #deliver(tasks: readonly LeasedTask[], askedAt: number): readonly Delivery[] {
-    return tasks
-      .map((task) => this.#host.deliver(task, askedAt))
-      .filter((delivery) => delivery.lapses === 0 || admitSuspect(delivery, this.#settings.request.leaseMs));
+  /**
+   * Turns leased tasks into deliveries. It omits two kinds of task:
+   * - Those that lay unread for too long. Their attempts may be over, and another worker may have them.
+   * - Those that `admitSuspect` holds back as a possible cause of crashes.
+   * @param unreadMs for how long the answer may have waited behind a blocked event loop
+   */
+  #deliver(tasks: readonly LeasedTask[], askedAt: number, unreadMs: number): readonly Delivery[] {
+    const { leaseMs } = this.#settings.request;
+    const mayStart = (delivery: Delivery): boolean => {
+      this.#hasTimeOuts ||= delivery.maxRunMs !== null;
+      const isStale = unreadMs > Math.min(delivery.maxWaitMs, leaseMs * UNREAD_SHARE);
+      if (isStale) void delivery.giveBack();
+      return !isStale && (delivery.lapses === 0 || admitSuspect(delivery, leaseMs));
+    };
+    return tasks.map((task) => this.#host.deliver(task, askedAt)).filter(mayStart);
   }
 
   #cancelTakersIfStopped(): void {
@@ -303,8 +333,8 @@ export class Fetcher {
     this.#isLeasing = true;
     const { connection } = this.#context;
     const backoffSignal = this.#stopped.signal;
+    const [askedAt, endWatch] = [performance.now(), watchForBlock()];
     try {
-      const askedAt = performance.now();
       // The root context keeps the call out of the trace of the task that has just ended.
       const tasks = await connection.call(() => callIn(ROOT_CONTEXT, () => this.#sendLimited(demand, backoffSignal)), {
         forMs: Number.POSITIVE_INFINITY,
@@ -312,7 +342,7 @@ export class Fetcher {
         backoffSignal,
       });
       if (demand.ahead !== demand.max) this.#servedTakersAt = performance.now();
-      for (const delivery of this.#deliver(tasks, askedAt)) this.#dispatch(delivery);
+      for (const delivery of this.#deliver(tasks, askedAt, endWatch())) this.#dispatch(delivery);
       this.#armStaleTimer();
       const pollMs = demand.waitMs ?? Math.max(this.#settings.request.waitMs, 2 * MIN_POLL_MS);
       const isEarly = performance.now() - askedAt + TIMER_ERROR_MS < pollMs / 2;
@@ -320,6 +350,7 @@ export class Fetcher {
     } catch (error) {
       if (!backoffSignal.aborted) await this.#onError(error);
     } finally {
+      endWatch();
       this.#isLeasing = false;
       this.#host.endWork();
       this.#cancelTakersIfStopped();

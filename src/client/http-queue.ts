@@ -154,6 +154,11 @@ export class HttpQueue extends classWith<Methods, Derived>(DERIVED) implements Q
     return this.#transport.plainRoute(ROUTES.settle.encode([]));
   }
 
+  /** @internal Returns the body of `settle`, for the same thread. */
+  settleBody(request: SettleRequest): string {
+    return ROUTES.settle.encode([request]).body as string;
+  }
+
   /**
    * Keeps a connection open to show that the worker is alive. The server ends the worker's leases once it has been
    * disconnected for `returnAfterMs`.

@@ -5,8 +5,9 @@
  * counts from the arrival of the response, so it sees the lease end slightly too late. That is safe: the queue rejects
  * settlements after the true end. While handlers block the event loop, a standby keeps the leases (`standby.ts`).
  */
-import type { LeasedTask, SettleItem } from '../api/queue.ts';
+import type { LeasedTask, SettleItem, SettleRequest } from '../api/queue.ts';
 import type { EndCause } from '../core/attempt-history.ts';
+import type { Cover } from '../core/local-leases.ts';
 import { AttemptEndedError } from './attempt-errors.ts';
 import type { Backend } from './backend.ts';
 import { isLeaseLost } from './errors.ts';
@@ -37,6 +38,8 @@ const COVERED_LEASES = 10;
  * be wrong, because `standby.ts` has extended the lease meanwhile.
  */
 const WAIT_STEPS = 20;
+/** The standby leaves a settlement to the client for at least this long. */
+const SETTLEMENT_MS = 100;
 
 /**
  * Returns how long before its end to extend a lease. The time suffices for two tries, because the first may get no
@@ -163,6 +166,18 @@ export class ActiveLease {
   }
 
   /**
+   * Hands the standby a copy of the settlement, if the queue has a time-out for the task. Otherwise finished work would
+   * run again when another handler blocks the event loop beyond that time-out.
+   */
+  backUp(settlement: SettleRequest): void {
+    if (this.#maxRunMs === NEVER) return;
+    const leftMs = this.arrivedAt + this.#maxRunMs - performance.now();
+    const { from, until } = this.#coverOf(null);
+    const dueAt = Date.now() + Math.max(SETTLEMENT_MS, leftMs / 2);
+    this.#extender.options.standby.set(this.leaseId, { from: Math.min(from, dueAt), until }, settlement);
+  }
+
+  /**
    * Stops the standby (`standby.ts`) from extending this lease. `drop` does not do this, because it runs before the
    * settlement is sent. If the event loop blocks in between, the standby must keep the lease alive.
    */
@@ -205,18 +220,22 @@ export class ActiveLease {
     this.#listener.timedOut(new AttemptEndedError('timed-out', detail));
   }
 
+  #cover(maxRunMs: number | null): void {
+    this.#extender.options.standby.set(this.leaseId, this.#coverOf(maxRunMs));
+  }
+
   /**
-   * Tells the standby when to extend this lease. The standby starts once the regular extension is `leadMs / 4` overdue.
+   * Returns when the standby must extend this lease. The standby starts once the regular extension is `leadMs / 4` overdue.
    * It stops `COVERED_LEASES` lease times from now, or `maxRunMs` from now if that is sooner.
    */
-  #cover(maxRunMs: number | null): void {
-    const { leaseMs, leadMs, standby } = this.#extender.options;
+  #coverOf(maxRunMs: number | null): Cover {
+    const { leaseMs, leadMs } = this.#extender.options;
     const extendAt = this.#askedAt + leaseMs - leadMs;
     const now = Date.now();
-    standby.set(this.leaseId, {
+    return {
       from: now + extendAt - performance.now() + leadMs / 4,
       until: now + Math.min(COVERED_LEASES * leaseMs, maxRunMs ?? NEVER),
-    });
+    };
   }
 
   /** Plans the next extension. */

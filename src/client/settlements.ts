@@ -6,9 +6,10 @@ import type { Connection } from './connection.ts';
 import { copyContent } from './content.ts';
 import type { ClientContext } from './context.ts';
 import { isTransient } from './errors.ts';
-import type { ExtenderOptions } from './lease-extender.ts';
+import type { ActiveLease, ExtenderOptions } from './lease-extender.ts';
 import type { Nack } from './nack.ts';
 import { SettlementBatcher } from './settlement-batcher.ts';
+import { CALL_BYTES } from './standby.ts';
 import type { TaskChange } from './task.ts';
 
 type Items = { readonly [K in keyof SettleRequest]-?: NonNullable<SettleRequest[K]>[number] };
@@ -53,30 +54,29 @@ export class Settlements {
   readonly untilRoom = (): Promise<void> | null => this.#settlements.untilRoom();
 
   /** Completes a task. @throws QueueError `invalid-input` if the result is neither a JSON value nor bytes */
-  ack(leaseId: string, result: unknown, ranMs: number): Promise<SettleItem> {
-    if (result === undefined) return this.#add({ kind: 'ack', item: { leaseId, ranMs } }, bytesOf(leaseId));
+  ack(lease: ActiveLease, result: unknown, ranMs: number): Promise<SettleItem> {
+    const { leaseId } = lease;
+    if (result === undefined) return this.#add(lease, { kind: 'ack', item: { leaseId, ranMs } }, 0);
     const { value, length } = copyContent(result, '/result');
-    return this.#add({ kind: 'ack', item: { leaseId, result: value, ranMs } }, bytesOf(leaseId) + length);
+    return this.#add(lease, { kind: 'ack', item: { leaseId, result: value, ranMs } }, length);
   }
 
   /** Fails an attempt. @throws QueueError `invalid-input` if the payload is neither a JSON value nor bytes */
-  nack(leaseId: string, nack: Nack, asked: TaskChange = {}): Promise<SettleItem> {
+  nack(lease: ActiveLease, nack: Nack, asked: TaskChange = {}): Promise<SettleItem> {
     const [change, length] = copyChange(asked);
-    const item = { leaseId, ...nack, ...change };
+    const item = { leaseId: lease.leaseId, ...nack, ...change };
     const failureBytes = Buffer.byteLength(JSON.stringify([nack.reason, nack.error]));
-    return this.#add({ kind: 'nack', item }, bytesOf(leaseId) + failureBytes + length);
+    return this.#add(lease, { kind: 'nack', item }, failureBytes + length);
   }
 
   /**
    * Returns a task to the queue.
    * @throws QueueError `invalid-input` if the payload is neither a JSON value nor bytes
    */
-  release(leaseId: string, delayMs: number, asked: TaskChange): Promise<SettleItem> {
+  release(lease: ActiveLease, delayMs: number, asked: TaskChange): Promise<SettleItem> {
     const [change, length] = copyChange(asked);
-    return this.#add(
-      { kind: 'release', item: { leaseId, ...(delayMs !== 0 && { delayMs }), ...change } },
-      bytesOf(leaseId) + length,
-    );
+    const item = { leaseId: lease.leaseId, ...(delayMs !== 0 && { delayMs }), ...change };
+    return this.#add(lease, { kind: 'release', item }, length);
   }
 
   /** Saves a task's progress. @throws QueueError `invalid-input` if the position is neither a JSON value nor bytes */
@@ -92,8 +92,11 @@ export class Settlements {
   /**
    * Sends an ack, a nack or a release. If an outage outlasts the retries, the caller gets the error, and the retries go
    * on in the background. Leases can survive an outage, so a late settlement may still save the task an attempt.
+   * @param contentBytes the size of the item's result, payload and error
    */
-  #add(entry: Entry, bytes: number): Promise<SettleItem> {
+  #add(lease: ActiveLease, entry: Entry, contentBytes: number): Promise<SettleItem> {
+    const bytes = bytesOf(lease.leaseId) + contentBytes;
+    if (bytes <= CALL_BYTES.settlement) lease.backUp({ [entry.kind]: [entry.item] });
     const send = () => this.#settlements.add(entry, bytes);
     const answer = send();
     answer.catch((error: unknown) => {

@@ -63,6 +63,8 @@ export class Slots {
           const preparing = prepare(task);
           if (preparing !== null) await preparing;
         }
+        const callback = fetcher.ownCallback();
+        if (callback !== null) await callback;
         for (let turn = fetcher.nextTurn(); turn !== null; turn = fetcher.nextTurn()) {
           await turn;
           for (const task of taken) if (task.hasWaitedTooLong) void task.giveBack();

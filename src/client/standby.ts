@@ -3,20 +3,30 @@
  * long: if they await the same event, Node resumes all of them before it serves a timer or a socket.
  *
  * Each lease has a *cover*: the period in which the standby extends it. Each regular extension postpones the cover, so
- * a standby is normally idle. For a server, the standby is a thread. For an embedded queue, see `core/local-leases.ts`.
+ * a standby is normally idle. No extension goes beyond the time-out of a task, so the standby sends the settlement of
+ * such a task instead, once its handler has finished.
+ *
+ * For a server, the standby is a thread. For an embedded queue, see `core/local-leases.ts`.
  */
 import { MessageChannel, type MessagePort, Worker } from 'node:worker_threads';
+import type { SettleRequest } from '../api/queue.ts';
 import { type Cover, localLeases } from '../core/local-leases.ts';
 import type { Backend } from './backend.ts';
 import { HttpQueue } from './http-queue.ts';
 
 export interface Standby {
-  set(leaseId: string, cover: Cover): void;
+  /** @param settlement a request with one item, to send in place of an extension */
+  set(leaseId: string, cover: Cover, settlement?: SettleRequest): void;
   delete(leaseId: string): void;
 }
 
-/** The most extensions in one call of the thread. Even with the longest topic names, the body fits nginx's 1 MiB. */
-const CALL_ITEMS = 500;
+/**
+ * The thread ends a call when it has `all` bytes, so that the body fits nginx's 1 MiB. `item`: an upper bound for an
+ * extension. `settlement`: the largest one that a standby takes.
+ */
+export const CALL_BYTES = { all: 800_000, item: 2_000, settlement: 64 * 1024 } as const;
+/** The shortest time between two calls with settlements, so that those due at nearly the same time share a call. */
+const LINGER_MS = 25;
 
 /**
  * The source of the standby thread. It is a string, because a bundler would miss a separate file. The thread ignores
@@ -36,20 +46,44 @@ function send({ request, tunnel }, body, signal) {
 }
 
 require('node:worker_threads').parentPort.on('message', ({ port, leaseMs }) => {
+  const periodMs = Math.min(leaseMs / 10, 3000);
   const covers = new Map();
-  let route;
-  const timer = setInterval(() => {
+  let route, timer, ticksAt = Infinity;
+  const tickBy = (at) => {
+    if (at >= ticksAt) return;
+    clearTimeout(timer);
+    timer = setTimeout(tick, (ticksAt = at) - Date.now());
+  };
+  function tick() {
     const now = Date.now();
-    const due = [];
-    for (const [leaseId, { from, until }] of covers) if (from <= now && now < until) due.push({ leaseId, leaseMs });
-    while (due.length > 0) send(route, JSON.stringify({ extend: due.splice(0, ${CALL_ITEMS}) }), AbortSignal.timeout(10000));
-  }, Math.min(leaseMs / 10, 3000));
-  port.on('close', () => clearInterval(timer));
+    let [call, bytes, next] = [{}, 0, now + periodMs];
+    const flush = () => {
+      if (bytes > 0) send(route, JSON.stringify(call), AbortSignal.timeout(10000));
+      [call, bytes] = [{}, 0];
+    };
+    for (const [leaseId, cover] of covers) {
+      if (now >= cover.until) continue;
+      if (cover.from <= now) {
+        const [[kind, items]] = Object.entries(cover.body ? JSON.parse(cover.body) : { extend: [{ leaseId, leaseMs }] });
+        (call[kind] ??= []).push(...items);
+        cover.from = now + periodMs / 2;
+        if ((bytes += ${CALL_BYTES.item} + Buffer.byteLength(cover.body ?? '')) >= ${CALL_BYTES.all}) flush();
+      }
+      if (cover.body) next = Math.min(next, Math.max(cover.from, now + ${LINGER_MS}));
+    }
+    flush();
+    ticksAt = Infinity;
+    tickBy(next);
+  }
+  tick();
+  port.on('close', () => clearTimeout(timer));
   port.on('message', ({ changes, route: latest }) => {
     route = latest;
-    for (let at = 0; at < changes.length; at += 3) {
-      if (changes[at + 1] === null) covers.delete(changes[at]);
-      else covers.set(changes[at], { from: changes[at + 1], until: changes[at + 2] });
+    for (let at = 0; at < changes.length; at += 4) {
+      const [leaseId, from, until, body] = changes.slice(at, at + 4);
+      if (from === null) covers.delete(leaseId);
+      else covers.set(leaseId, { from, until, body });
+      if (body !== null) tickBy(from);
     }
   });
 });`;
@@ -64,7 +98,7 @@ class ThreadStandby implements Standby {
   readonly #closing: AbortSignal;
   readonly #onError: (error: unknown) => void;
   /**
-   * The changes that the thread has not been sent yet, as `[leaseId, from, until, leaseId, …]`. Node copies a flat list
+   * The changes that the thread has not been sent yet, as `[leaseId, from, until, body, …]`. Node copies a flat list
    * to a thread four times as fast as a Map of objects.
    */
   #changes: (string | number | null)[] = [];
@@ -78,10 +112,11 @@ class ThreadStandby implements Standby {
     this.#onError = onError;
   }
 
-  set(leaseId: string, cover: Cover | null): void {
+  set(leaseId: string, cover: Cover | null, settlement?: SettleRequest): void {
     // Flushes in a microtask, so that the thread learns of new leases before their handlers can block the event loop.
     if (this.#changes.length === 0) queueMicrotask(() => this.#flush());
-    this.#changes.push(leaseId, cover?.from ?? null, cover?.until ?? null);
+    const body = settlement === undefined ? null : this.#queue.settleBody(settlement);
+    this.#changes.push(leaseId, cover?.from ?? null, cover?.until ?? null, body);
   }
 
   delete(leaseId: string): void {

@@ -278,7 +278,11 @@ export class Subscriber<K extends Task = Task> extends Drainable implements Asyn
       const delivery = this.#fetcher.takeBuffered() ?? (await this.#fetcher.takeNext(takers));
       if (delivery === null) return null;
       await this.#prepare(delivery);
-      for (let turn = this.#fetcher.nextTurn(); turn !== null; turn = this.#fetcher.nextTurn()) await turn;
+      await this.#fetcher.ownCallback();
+      for (let turn = this.#fetcher.nextTurn(); turn !== null; turn = this.#fetcher.nextTurn()) {
+        await turn;
+        if (delivery.hasWaitedTooLong) void delivery.giveBack();
+      }
       if (delivery.isOpen) return delivery.begin(null);
     }
   }

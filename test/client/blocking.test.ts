@@ -3,8 +3,9 @@ import { spawn } from 'node:child_process';
 import http from 'node:http';
 import net from 'node:net';
 import { setImmediate } from 'node:timers/promises';
-import { expect, onTestFinished } from 'vitest';
+import { expect, onTestFinished, vi } from 'vitest';
 import { HttpQueue } from '../../src/client/http-queue.ts';
+import { Client } from '../../src/client/index.ts';
 import type { Queue } from '../../src/index.ts';
 import { eventually, serverForTest } from '../http/support/server.ts';
 import { makeAuthority } from '../support/authority.ts';
@@ -23,10 +24,21 @@ new Client(url, { tls }).subscriber('t', { leaseMs }).run(async ({ payload }) =>
   if (payload > 1) await new Promise((resolve) => setTimeout(resolve));
 }, { concurrency: 3 });`;
 
+/** Each payload says what its handler does. No handler awaits anything. */
+const MIXED_WORKER = `
+import { readFileSync } from 'node:fs';
+import { Client } from '${new URL('../../dist/client/index.js', import.meta.url)}';
+const { url } = JSON.parse(process.argv[1]);
+new Client(url, { onError() {} }).subscriber('t').run(({ payload }) => {
+  if (payload === 'blocks') readFileSync(0);
+  if (payload === 'fails') throw new Error('no');
+  return new Uint8Array([1, 2]);
+}, { concurrency: 3 });`;
+
 const block = (ms: number) => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ms);
 
-function startWorker(options: object, env: Record<string, string> = {}) {
-  const args = ['--input-type=module', '--eval', WORKER, JSON.stringify(options)];
+function startWorker(options: object, env: Record<string, string> = {}, program = WORKER) {
+  const args = ['--input-type=module', '--eval', program, JSON.stringify(options)];
   const worker = spawn(process.execPath, args, { env, stdio: ['pipe', 'inherit', 'inherit'] });
   onTestFinished(() => void worker.kill('SIGKILL'));
   return worker;
@@ -64,6 +76,41 @@ it('a blocked worker keeps its leases, also with TLS through a proxy', async () 
     expect(await finalStates(queue)).toEqual(Array(3).fill('done'));
   };
   await Promise.all([run(plain.queue, plain.url), run(secure.queue, 'https://192.0.2.1')]);
+});
+
+it('finished tasks with a time-out are settled while the next handler blocks', async () => {
+  const { queue, url } = await serverForTest();
+  const timed = { maxRunMs: 4_000, maxAttempts: 1 };
+  await queue.enqueue('t', [{ payload: 'works', ...timed }, { payload: 'fails', ...timed }, { payload: 'blocks' }]);
+  startWorker({ url }, {}, MIXED_WORKER);
+  await eventually(async () => (await queue.topic('t')).counts.dead > 0);
+  await eventually(async () => (await queue.topic('t')).counts.leased === 1);
+  const { tasks } = await queue.tasks('t', {});
+  const taskOf = (name: string) => tasks.find(({ payload }) => payload === name);
+  expect(taskOf('works')).toMatchObject({ state: 'done', result: new Uint8Array([1, 2]) });
+  expect(taskOf('fails')).toMatchObject({ state: 'dead', reason: 'no' });
+});
+
+it('an embedded queue completes a finished task whose time-out passes in a block', async ({ client, queue }) => {
+  await queue.enqueue('t', [{ payload: 0, maxRunMs: 500, maxAttempts: 1 }, { payload: 1_200 }]);
+  void client.subscriber('t').run(({ payload }) => void block(payload), { concurrency: 2 });
+  expect(await finalStates(queue)).toEqual(['done', 'done']);
+});
+
+it('a task whose answer lay unread during a block goes back, and does not begin', async () => {
+  const { queue, url } = await serverForTest();
+  const client = new Client(url);
+  onTestFinished(() => client.close());
+  const lease = HttpQueue.prototype.lease;
+  vi.spyOn(HttpQueue.prototype, 'lease').mockImplementationOnce(async function (this: HttpQueue, ...args) {
+    const tasks = await lease.apply(this, args);
+    block(1_500);
+    return tasks;
+  });
+  await queue.enqueue('t', { payload: 1, maxRunMs: 4_000, maxAttempts: 1 });
+  void client.subscriber('t').run(() => queue.status().delivered);
+  await queue.drained('t');
+  expect((await queue.tasks('t', {})).tasks).toMatchObject([{ state: 'done', result: 2 }]);
 });
 
 it('a worker that blocks for ever loses its lease in the end', async () => {

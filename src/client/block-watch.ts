@@ -1,0 +1,20 @@
+/**
+ * A block watch measures for how long the event loop was blocked just before an answer was read. The answer may have
+ * been waiting in its socket for all that time.
+ */
+
+const TICK_MS = 250;
+
+/** @returns a function that ends the watch, and returns the length of that block in milliseconds, or up to a tick less */
+export function watchForBlock(): () => number {
+  let [tickedAt, blockedMs] = [performance.now(), 0];
+  const lateMs = (): number => Math.max(0, performance.now() - tickedAt - TICK_MS);
+  // After a block, Node may run this timer before it reads the answer. So the next tick must still know of the block.
+  const timer = setInterval(() => {
+    [blockedMs, tickedAt] = [lateMs(), performance.now()];
+  }, TICK_MS).unref();
+  return () => {
+    clearInterval(timer);
+    return blockedMs + lateMs();
+  };
+}
