@@ -23,7 +23,7 @@ import { NO_MARKS } from './trim-marks.ts';
  * The estimated memory of a topic and its parts. Measured for a topic with one log: 680 bytes with a waiting task, and
  * up to 1,290 bytes with a limit in its settings and a completed task.
  */
-const BYTES = { topic: 500, config: 800, log: 550, openLog: 450, openTask: 100 };
+const BYTES = { topic: 500, config: 800, log: 550, openLog: 450, openTask: 100, trimMark: 90 };
 export const OPEN_TASK_BYTES = BYTES.openTask;
 /** The estimated memory of a topic before it is loaded. It assumes two logs. */
 export const TYPICAL_TOPIC_BYTES = BYTES.topic + 2 * BYTES.log;
@@ -330,14 +330,16 @@ export class Topic {
   /** The estimated memory of the topic, without its cached rows. */
   get estimatedBytes(): number {
     let bytes = BYTES.topic + 2 * this.name.length + (this.row === null ? 0 : BYTES.config + this.row.settings.length);
-    for (const { open } of this.logs)
-      bytes += BYTES.log + (open === null ? 0 : BYTES.openLog + open.size * BYTES.openTask);
+    for (const { open, marks } of this.logs) {
+      bytes += BYTES.log + marks.length * BYTES.trimMark;
+      if (open !== null) bytes += BYTES.openLog + open.size * BYTES.openTask;
+    }
     return bytes;
   }
 
   /**
    * An upper bound for the memory that this topic and its prefixes take while a lease keeps them resident. It assumes
-   * that the topic will get its own settings, and a log in every tier.
+   * that the topic will get its own settings, and a log in every tier. It leaves out future trim marks.
    */
   get maxPinnedBytes(): number {
     const growth = (DELAYED_TIER + 1 - this.logs.length) * BYTES.log + (this.row === null ? BYTES.config : 0);
