@@ -12,6 +12,7 @@ import { type Environment, whenOver, within } from '../api/environment.ts';
 import type { LeasedTask, LeaseRequest } from '../api/queue.ts';
 import { checkLease } from '../api/validate.ts';
 import { ALL_TIERS, ANSWER_BYTES, TIERS } from '../core/bounds.ts';
+import { QueueError } from '../core/errors.ts';
 import { heapBytesOf, type Payload, parsingBytes } from '../core/json.ts';
 import { KNOBS } from '../core/knobs.ts';
 import { PEER_TIMEOUT_MS } from './peer-client.ts';
@@ -168,7 +169,7 @@ export class LeaseFanOut {
 
   async #take(round: Round, isHere: boolean, others: Ring, request: LeaseRequest): Promise<void> {
     const { ready } = this.#here;
-    const readyNow: Source['readyNow'] = (request) => ready(request).catch(() => []);
+    const readyNow: Source['readyNow'] = (request) => ready(request).catch(noneUnlessBusy);
     const here: Source = { name: HERE, lease: (request) => this.#here.lease(request), readyNow, ready };
     const sources = isHere ? [here, ...others] : others;
     if (request.order === 'priority' && sources.filter(Boolean).length > 1)
@@ -317,6 +318,12 @@ const readyAt = async (source: Source, request: LeaseRequest): Promise<readonly 
     : Array<number>(TIERS)
         .fill(0)
         .with(source.backlogTier, request.max ?? 1);
+
+/** Counts a failed source as empty, so that the others serve the call. A caller that is over a budget must learn it. */
+function noneUnlessBusy(error: unknown): readonly number[] {
+  if (error instanceof QueueError && error.code === 'busy') throw error;
+  return [];
+}
 
 const fills = (counts: readonly number[], { max = 1 }: LeaseRequest): boolean =>
   counts.reduce((sum, count) => sum + count, 0) >= max;

@@ -8,6 +8,7 @@ import { GroupCommit } from '../../src/engine/group-commit.ts';
 import { Feeder } from '../../src/engine/parking/feeder.ts';
 import { Newcomers } from '../../src/engine/parking/newcomers.ts';
 import { LeaseWaiters } from '../../src/engine/scheduling/lease-waiters.ts';
+import { StepScheduler } from '../../src/engine/scheduling/step-scheduler.ts';
 import type { TaskRow } from '../../src/storage/tables.ts';
 import { setKnobs } from '../simulation/world/knobs.ts';
 import { ackAll, releaseAll } from '../support/queue.ts';
@@ -188,4 +189,17 @@ test('the commits of other calls do not multiply the time that woken calls get i
   expect(sends.mock.calls.length).toBe(1);
   serve.mockRestore();
   expect(await poll).toHaveLength(1);
+});
+
+test('woken calls that lack their topics load them in steps', async () => {
+  const { server } = await started();
+  await fill(server.queue, namesOf('parked/', 3));
+  const queue = await restart(server, { ...NO_ROOM, soon: (call) => void setImmediate(call) });
+  const polls = namesOf('a/', 5).map((stem) => queue.lease({ topics: namesOf(`${stem}/`, 3), waitMs: MINUTE }));
+  await vi.waitFor(() => expect(queue.status().waiting).toBe(polls.length));
+  // The commit evicts the topics of the waiting calls.
+  await queue.enqueue('other', { payload: 1 });
+  const steps = vi.spyOn(StepScheduler.prototype, 'turn');
+  await queue.configure('a/*', { weight: 2 });
+  await vi.waitFor(() => expect(steps.mock.calls.filter(([name]) => name?.endsWith('/0000'))).toHaveLength(5));
 });

@@ -1,4 +1,5 @@
 import { describe, expect, test, vi } from 'vitest';
+import { FeedCache } from '../../src/engine/parking/feed-cache.ts';
 import { CassandraStore } from '../../src/storage/cassandra/store.ts';
 import { ACTIVE } from '../../src/storage/cassandra/wide-tables.ts';
 import { fill, namesOf } from '../engine/support/parking.ts';
@@ -93,3 +94,21 @@ test("`order: 'priority'` takes no low priority of a topic whose limit opens dur
     await Promise.all(times(8, work));
     expect(new Set(priorities)).toEqual(new Set([9]));
   }));
+
+test("`order: 'priority'` bounds the searches of one key on each server", async () => {
+  setKnobs({ selections: 50 });
+  const budgets = { cacheBytes: 0, spareTopics: 0 };
+  await inCluster({ servers: 2, shards: 2, topicBytes: 0, budgets }, async ({ queue, loop }) => {
+    for (let tier = 0; tier < 10; tier++) await queue.enqueueMany(tasksIn(`a/${tier}/`, 4, tier));
+    await loop.sleep(5_000);
+    const searches = vi.spyOn(FeedCache.prototype, 'run');
+    const key = { id: '0123456789ab', share: 0.5, limit: 100 };
+    const calls = times(30, (call) =>
+      queue
+        .lease({ topics: times(5, (index) => `b/${call}-${index}/*`), order: 'priority', key })
+        .catch(({ code }) => code),
+    );
+    expect(await Promise.all(calls)).toContain('busy');
+    expect(new Set(searches.mock.calls.map(([feed]) => feed.prefix)).size).toBeLessThan(50);
+  });
+});

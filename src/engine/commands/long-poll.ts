@@ -45,7 +45,7 @@ const CLEANUP_MS = 500;
  * An error in any state fails the call. If the call has leased tasks by then, it releases them.
  */
 type PollState =
-  | { readonly name: 'leasing' }
+  | { readonly name: 'leasing'; readonly turn?: Promise<void> | null }
   | { readonly name: 'waiting'; readonly wait: Wait }
   | { readonly name: 'committing'; readonly tasks: readonly Grant[]; readonly durable: Promise<void> }
   | { readonly name: 'answered'; readonly tasks: readonly Grant[] };
@@ -89,6 +89,7 @@ class LongPoll {
         const state = this.#state;
         switch (state.name) {
           case 'leasing':
+            if (state.turn) await state.turn;
             await this.#lease();
             break;
           case 'waiting':
@@ -196,7 +197,7 @@ class LongPoll {
         this.#decide();
         assertRoom(store, state.changedRows);
       });
-      if (outcome instanceof CacheMiss) this.#enter({ name: 'leasing' });
+      if (outcome instanceof CacheMiss) this.#enter({ name: 'leasing', turn: turnToLoad(this.#engine, outcome) });
       else void commits.join(commits.isRemote ? decisionBytes(state) : roughDecisionBytes(state));
     } catch (error) {
       this.#avoidUnavailable(error);
@@ -213,6 +214,13 @@ class LongPoll {
     return Math.ceil(limitMs - (env.monotonic() - this.#startedAt));
   }
 }
+
+/**
+ * Makes a woken call wait in the step scheduler, if it must load several topics. One event can wake many calls that
+ * lack 1,000 topics each, and their loads would all run in one turn of the event loop (Q10).
+ */
+const turnToLoad = ({ steps }: Engine, miss: CacheMiss): Promise<void> | null =>
+  miss.requests.filter((request) => 'topic' in request).length > 1 ? steps.turn(miss.topic) : null;
 
 const hasSeveralTopics = ({ names, prefixes }: CheckedLease): boolean => prefixes.length > 0 || names?.length !== 1;
 
@@ -259,6 +267,7 @@ function addWaiter(engine: Engine, caller: Omit<Waiter, 'end'>, ms: number, sign
 /**
  * Waits until a peer's request has ready tasks here. It leases nothing: the peer sends a lease call afterwards.
  * @returns the number of ready tasks by tier, at most `request.max` in all. An empty list: the time is over
+ * @throws QueueError `busy` if the request's API key has queued too many index reads
  */
 export async function untilReady(
   engine: Engine,
@@ -270,10 +279,13 @@ export async function untilReady(
   const deadline = startedAt + request.waitMs;
   let counts: readonly number[] = [];
   let lacksTopics = false;
+  let turn: Promise<void> | null = null;
   const serve = (): boolean => {
+    feeder.checkRoom(request);
     const report = state.attempt(() => readyByTier(engine, request));
     lacksTopics = report instanceof CacheMiss;
-    if (!(report instanceof CacheMiss)) counts = report;
+    if (report instanceof CacheMiss) turn = turnToLoad(engine, report);
+    else counts = report;
     return lacksTopics || counts.length > 0;
   };
   const countOrWait = (): { wait?: Wait } => {
@@ -287,12 +299,14 @@ export async function untilReady(
   };
   do {
     lacksTopics = false;
+    feeder.checkRoom(request);
     // Ignores a failed `fill`: the call counts only the topics in memory, and the feeder retries its read later.
     // Retrying here could block the event loop, because a read can fail without any delay.
     const [{ status }] = await Promise.allSettled([feeder.fill(request)]);
     try {
       const { wait } = await engine.execute(countOrWait, () => false);
       await wait?.ended.finally(wait.close);
+      await turn;
       if (wait === undefined && status === 'fulfilled' && env.monotonic() < startedAt + CLEANUP_MS)
         lacksTopics = mayFindHigherTier(engine, request, counts);
     } catch (cause) {

@@ -60,7 +60,8 @@ export class Feeder {
   }
 
   /**
-   * Starts an index read for each feed of a request that has too few topics queued in `Feed.line`.
+   * Starts an index read for each feed of a request that has too few topics queued in `Feed.line`. Call `checkRoom`
+   * first, each time a call begins or wakes up.
    * @returns a promise for the reads of the feeds that have no topic queued. Null: there is no such read
    */
   fill(request: Request): Promise<unknown> | null {
