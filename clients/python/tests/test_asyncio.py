@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterator, Sequence
+from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from typing import Any
 
@@ -22,6 +23,7 @@ from ebbmark import (
     TaskFailedError,
     Topic,
 )
+from ebbmark._calls import Calls
 
 Body = Callable[[AsyncClient], Awaitable[None]]
 
@@ -277,6 +279,40 @@ def test_many_tasks_in_and_a_batch_out(server: Server, topic: str) -> None:
         assert (await client.topic(f"{topic}/*")).done == 6
 
     run(server, body)
+
+
+def test_a_cancelled_task_that_stops_its_batch_fails_no_other_task(server: Server, topic: str) -> None:
+    async def body(client: AsyncClient) -> None:
+        async def handle(batch: Sequence[AsyncTask[int]]) -> None:
+            if len(batch) == 3:
+                await client.cancel(topic, batch[0].id)
+                await batch[0].success()
+
+        await client.publisher().publish_many(NewTask(topic, number, max_attempts=1) for number in range(3))
+        worker = asyncio.create_task(client.subscriber(topic).run_batch(handle))
+        await client.drained(topic)
+        assert sorted(task.state for task in (await client.tasks(topic)).tasks) == ["cancelled", "done", "done"]
+        await client.drain()
+        await worker
+
+    run(server, body)
+
+
+def test_a_result_that_came_while_its_wait_stood_in_line_is_found(
+    client: Client, topic: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    published = client.publisher().publish(topic, 1)
+    task = client.subscriber(topic).next_task()
+
+    @asynccontextmanager
+    async def never(calls: Calls) -> AsyncGenerator[float, None]:
+        calls._turns = asyncio.Semaphore(0)
+        await asyncio.wrap_future(task._success("done"))
+        async with calls._turns:
+            yield 0
+
+    monkeypatch.setattr(Calls, "_turn", never)
+    assert published.result(1) == "done"
 
 
 def test_a_batch_handler_may_be_a_plain_function(server: Server, topic: str) -> None:

@@ -275,8 +275,13 @@ class BaseSubscriber(Generic[Payload, Result]):
         """must_claim: the caller runs in an event loop, which may be blocked. See `LeaseExtender.offer`."""
         leasing = self._use()
         taker: Future[Lease] = _engine.signal_safe(Future())
+
+        def offer(done: Future[Lease]) -> None:
+            if not done.cancelled() and done.exception() is None:
+                leasing.offer(done.result())
+
         if must_claim:
-            taker.add_done_callback(lambda done: done.cancelled() or done.exception() or leasing.offer(done.result()))
+            taker.add_done_callback(offer)
         leasing.core.engine.submit(leasing.take, taker)
         return taker
 

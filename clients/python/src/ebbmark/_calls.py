@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import math
 from collections.abc import AsyncGenerator, Coroutine, Sequence
-from contextlib import asynccontextmanager, nullcontext
+from contextlib import asynccontextmanager, nullcontext, suppress
 from copy import copy
 from itertools import chain, repeat
 from typing import TYPE_CHECKING, Any, TypeVar
@@ -141,6 +141,11 @@ class Calls:
             # Even a time-out of 0 leaves the server a second for one answer.
             return await asyncio.wait_for(poll(), None if timeout is None else max(timeout, 1.0))
         except asyncio.TimeoutError:
+            # Asks once more, because the answer may have changed while this wait stood in line.
+            if self._turns.locked():
+                with suppress(asyncio.TimeoutError):
+                    if (answer := await asyncio.wait_for(self._send(check), 1.0))[until]:
+                        return answer
             return None
 
     @asynccontextmanager

@@ -5,10 +5,12 @@ from __future__ import annotations
 import inspect
 from collections.abc import Sequence
 from concurrent.futures import Future
+from functools import partial
 from typing import Any, TypeVar, cast
 
 from ._batcher import answer_to_come
-from ._errors import EbbmarkError, UnrecoverableError, invalid, is_about_content, is_refusal
+from ._call import UNSET
+from ._errors import EbbmarkError, LeaseLostError, UnrecoverableError, invalid, is_about_content, is_refusal
 from ._log import log
 from ._task import BaseTask
 
@@ -60,14 +62,23 @@ def settle_all(tasks: Sequence[BaseTask[Any]], outcomes: Sequence[object]) -> li
     """Settles each task that is still open. The futures have no errors: they are logged."""
     logged: set[int] = set()
     answers: list[Future[None]] = []
+    has_aborted = any(task.signal.aborted for task in tasks)
     for task, outcome in zip(tasks, map(_outcome_of, outcomes), strict=True):
         if isinstance(outcome, BaseException) and not task.signal.aborted and id(outcome) not in logged:
             logged.add(id(outcome))
             log.warning("the handler failed on %r", task, exc_info=outcome)
         if not task.settled and not task.signal.aborted:
             answers.append(answer_to_come())
-            _settle(task, outcome, answers[-1])
+            if has_aborted and isinstance(outcome, LeaseLostError):
+                # The end of one attempt has stopped the handler of a batch. That is no failure of its other tasks.
+                task._release(None, UNSET, None).add_done_callback(partial(_finish, answers[-1]))
+            else:
+                _settle(task, outcome, answers[-1])
     return answers
+
+
+def _finish(done: Future[None], _: object) -> None:
+    done.set_result(None)
 
 
 def _settle(task: BaseTask[Any], outcome: object, done: Future[None], is_retry: bool = False) -> None:
