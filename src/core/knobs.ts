@@ -64,6 +64,10 @@ export const KNOBS = {
   listedLaterMs: 10_000,
   /** The size of the feeder's cache of feeds. A feed searches one prefix for parked topics. */
   selections: 2_000,
+  /** The feeds may together hold this many names of topics, or more if the heap is large (`feed-cache.ts`). */
+  feedNames: 20_000,
+  /** The server refuses leases by prefix while this many feeds wait to read the index. One key has a lower limit. */
+  waitingFeeds: 10_000,
   /** The most feeds that select the same topic. Leases by priority from four nested prefixes need 40. */
   feedsPerTopic: 48,
   /** How many commits keep a newly loaded topic's index entries exact. Later commits may skip index writes. */

@@ -5,6 +5,7 @@ import type { LeasedTask } from '../../src/api/queue.ts';
 import { KNOBS } from '../../src/core/knobs.ts';
 import { pause } from '../../src/core/runtime.ts';
 import { GroupCommit } from '../../src/engine/group-commit.ts';
+import { FeedCache } from '../../src/engine/parking/feed-cache.ts';
 import { Feeder } from '../../src/engine/parking/feeder.ts';
 import { Newcomers } from '../../src/engine/parking/newcomers.ts';
 import { LeaseWaiters } from '../../src/engine/scheduling/lease-waiters.ts';
@@ -202,4 +203,30 @@ test('woken calls that lack their topics load them in steps', async () => {
   const steps = vi.spyOn(StepScheduler.prototype, 'turn');
   await queue.configure('a/*', { weight: 2 });
   await vi.waitFor(() => expect(steps.mock.calls.filter(([name]) => name?.endsWith('/0000'))).toHaveLength(5));
+});
+
+test('the feeds of one key hold a bounded number of names, and push out no feed of another key', async () => {
+  setKnobs({ feedNames: 50 });
+  const { server } = await started();
+  for (const stem of [...namesOf('evil/', 10), 'good']) await fill(server.queue, namesOf(`${stem}/`, 20));
+  const queue = await restart(server);
+  const get = vi.spyOn(FeedCache.prototype, 'get');
+  await queue.lease({ topics: ['good/*'], key: GOOD });
+  for (const prefix of prefixesOf('evil/', 10)) await queue.lease({ topics: [prefix], key: EVIL });
+  const feeds = [...(get.mock.contexts[0] as FeedCache).all()];
+  expect(feeds.reduce((sum, { line }) => sum + line.size, 0)).toBeLessThanOrEqual(50);
+  expect(feeds.map(({ prefix }) => prefix)).toContain('good/');
+});
+
+test('callers without a key queue a bounded number of searches, and a stop does not run them', async () => {
+  setKnobs({ waitingFeeds: 50 });
+  const { server } = await started();
+  await fill(server.queue, namesOf('parked/', 3));
+  const queue = await restart(server);
+  const reads = vi.spyOn(server.store, 'readActive');
+  const first = queue.lease({ topics: prefixesOf('a/', 200) }).catch(({ code }) => code);
+  await expect(queue.lease({ topics: ['b/*'] })).rejects.toMatchObject({ code: 'busy' });
+  await queue.stop();
+  expect(await first).toBe('shutting-down');
+  expect(reads.mock.calls.length).toBeLessThan(20);
 });

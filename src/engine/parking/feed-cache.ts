@@ -19,6 +19,12 @@ const CONCURRENT_STEPS = { all: 4, ofKey: 2 };
  * How many feeds a full cache tries to evict for each new feed. It is more than one, so that an overfull cache shrinks.
  */
 const EVICTION_TRIES = 2;
+/** The most memory that a feed takes for the name of one topic, and the share of the topic budget for all such names. */
+const NAMES = { bytes: 660, share: 1 / 4 };
+/** The cache counts its names again when they may have grown by this share of their limit. */
+const RECOUNT_SHARE = 1 / 16;
+
+const namesOf = ({ line, newcomers }: Feed): number => line.size + newcomers.size;
 
 interface KeyFeeds {
   readonly key: string;
@@ -42,6 +48,13 @@ export class FeedCache {
   readonly #usedAt = new WeakMap<Feed, number>();
   #uses = 0;
   #largest: KeyFeeds | null = null;
+  readonly #maxNames: number;
+  #uncountedNames = 0;
+
+  /** @param topicBytes the budget for resident topics */
+  constructor(topicBytes: number) {
+    this.#maxNames = Math.max(KNOBS.feedNames, (topicBytes * NAMES.share) / NAMES.bytes);
+  }
 
   all(): Iterable<Feed> {
     return this.#feeds.values();
@@ -54,7 +67,8 @@ export class FeedCache {
   of(topic: string): readonly Feed[] {
     const feeds = [...this.#byPrefix.of(topic)];
     if (feeds.length <= KNOBS.feedsPerTopic) return feeds;
-    for (const feed of this.#inOrderOfEviction(feeds).slice(0, feeds.length - KNOBS.feedsPerTopic)) this.#evict(feed);
+    for (const feed of this.#inOrderOfEviction(feeds, TIERS).slice(0, feeds.length - KNOBS.feedsPerTopic))
+      this.#evict(feed);
     return [...this.#byPrefix.of(topic)];
   }
 
@@ -65,6 +79,24 @@ export class FeedCache {
     return feed;
   }
 
+  /**
+   * Evicts feeds if they hold too many names (Q10). A name stays in a feed after its topic is evicted, so the topic
+   * budget does not cover it.
+   * @param names how many the caller adds, at most
+   */
+  makeRoom(names: number): void {
+    this.#uncountedNames += names;
+    if (this.#uncountedNames < this.#maxNames * RECOUNT_SHARE) return;
+    this.#uncountedNames = 0;
+    const feeds = [...this.#feeds.values()].filter((feed) => namesOf(feed) > 0);
+    let excess = feeds.reduce((sum, feed) => sum + namesOf(feed), -this.#maxNames);
+    for (const feed of excess > 0 ? this.#inOrderOfEviction(feeds, 0) : []) {
+      if (excess <= 0) return;
+      excess -= namesOf(feed);
+      this.#evict(feed);
+    }
+  }
+
   /** Runs a step of a feed when both its API key and the server have a free slot. So one key cannot take all slots. */
   run(feed: Feed, step: () => Promise<void>): Promise<void> {
     const run = () => this.#steps.run(step);
@@ -72,16 +104,16 @@ export class FeedCache {
   }
 
   /**
-   * Refuses an API key if too many of its feeds wait to read the index. A waiting feed cannot be evicted, so these
-   * feeds would overfill the cache.
+   * Refuses a caller if too many feeds wait to read the index: those of its API key, or those of callers without one. A
+   * waiting feed cannot be evicted, so these feeds would overfill the cache.
    * @throws QueueError `busy`
    */
-  checkRoom(key: string): void {
-    const waiting = this.#byKey.get(key)?.steps.waiting ?? 0;
-    if (waiting < KNOBS.selections) return;
+  checkRoom(key: string | undefined): void {
+    const waiting = (key === undefined ? this.#steps : this.#byKey.get(key)?.steps)?.waiting ?? 0;
+    if (waiting < (key === undefined ? KNOBS.waitingFeeds : KNOBS.selections)) return;
     throw new QueueError(
       'busy',
-      `The server still has to search ${waiting} prefixes for this key; try again in a moment, or lease from fewer prefixes`,
+      `The server still has to search ${waiting} prefixes${key === undefined ? '' : ' for this key'}; try again in a moment, or lease from fewer prefixes`,
     );
   }
 
@@ -110,15 +142,17 @@ export class FeedCache {
 
   /**
    * Sorts the feeds that are not reading, the first to evict first. Each API key keeps its most recently used feeds
-   * longest, so one key's many feeds do not push out the few of another. It always keeps enough for a lease by priority.
+   * longest, so one key's many feeds do not push out the few of another.
+   * @param kept how many feeds of each key to leave out. A lease by priority needs one for each tier
    */
-  #inOrderOfEviction(feeds: readonly Feed[]): readonly Feed[] {
+  #inOrderOfEviction(feeds: readonly Feed[], kept: number): readonly Feed[] {
     const newestFirst = feeds.toSorted((a, b) => this.#usedAt.get(b)! - this.#usedAt.get(a)!);
     const byKey = groupBy(newestFirst, (feed) => this.#shareOf.get(feed)?.key ?? '');
     const ranked = [...byKey.values()].flatMap((own) => own.map((feed, rank) => ({ feed, rank })));
     return ranked
+      .reverse()
       .sort((a, b) => b.rank - a.rank)
-      .flatMap(({ feed, rank }) => (feed.stepping === null && rank >= TIERS ? feed : []));
+      .flatMap(({ feed, rank }) => (feed.stepping === null && rank >= kept ? feed : []));
   }
 
   #evict(feed: Feed): void {

@@ -12,6 +12,7 @@
 import { LRUCache } from 'lru-cache';
 import type { CheckedLease } from '../../api/validate.ts';
 import { ALL_TIERS, TIERS } from '../../core/bounds.ts';
+import { QueueError } from '../../core/errors.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { fnv1a, shardOf } from '../../core/message-keys.ts';
 import { tierBits } from '../../core/priority.ts';
@@ -35,7 +36,7 @@ type Request = Selection & Pick<CheckedLease, 'order'>;
 
 export class Feeder {
   readonly #engine: ParkingContext;
-  readonly #feeds = new FeedCache();
+  readonly #feeds: FeedCache;
   readonly #onFailure: (error: unknown) => void;
   /** The number of lease calls for each selection. It decides whether parked or ready topics come first. */
   readonly #calls = new LRUCache<string, number>({
@@ -49,14 +50,15 @@ export class Feeder {
 
   constructor(engine: ParkingContext, onFailure: (error: unknown) => void) {
     this.#engine = engine;
+    this.#feeds = new FeedCache(engine.state.residents.limits.topicBytes);
     const { monotonic, timer } = engine.env;
     this.retryTimer = new TimerQueue({ now: monotonic, timer }, () => engine.scheduler.waiters.wakeAll());
     this.#onFailure = onFailure;
   }
 
-  /** Refuses a lease by prefix if its API key has queued too many index reads. @throws QueueError `busy` */
+  /** Refuses a lease by prefix if its caller has queued too many index reads. @throws QueueError `busy` */
   checkRoom({ key, prefixes }: Selection): void {
-    if (key !== undefined && prefixes.length > 0) this.#feeds.checkRoom(key.id);
+    if (prefixes.length > 0) this.#feeds.checkRoom(key?.id);
   }
 
   /**
@@ -228,7 +230,10 @@ export class Feeder {
 
   /** Tells the feeds that a topic has just joined the ready topics, so they can serve it early (`newcomers.ts`). */
   onNewcomer(topic: Topic): void {
-    if (!this.#engine.shards.areAllLoaded) for (const feed of this.#feedsMissing(topic)) feed.newcomers.add(topic.name);
+    if (this.#engine.shards.areAllLoaded) return;
+    const feeds = this.#feedsMissing(topic);
+    this.#feeds.makeRoom(feeds.length);
+    for (const feed of feeds) feed.newcomers.add(topic.name);
   }
 
   /** Tells the feeds and the waiting calls about an evicted topic that is still leasable. */
@@ -350,7 +355,13 @@ export class Feeder {
   #step(feed: Feed, topics: number): Promise<void> {
     if (feed.stepping !== null) return feed.stepping;
     const { env, scheduler, topicScan } = this.#engine;
-    feed.stepping = this.#feeds.run(feed, () => feed.step(topics)).finally(() => (feed.stepping = null));
+    const step = async (): Promise<void> => {
+      // A stop waits for all lease calls, and they may have queued thousands of steps.
+      if (scheduler.waiters.isStopped) throw new QueueError('shutting-down');
+      await feed.step(topics);
+      this.#feeds.makeRoom(feed.line.size);
+    };
+    feed.stepping = this.#feeds.run(feed, step).finally(() => (feed.stepping = null));
     const goOn = async (): Promise<void> => {
       if (feed.isComplete) return;
       await topicScan.pause(feed.prefix);

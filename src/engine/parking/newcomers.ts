@@ -12,6 +12,10 @@ import { KNOBS } from '../../core/knobs.ts';
 export class Newcomers {
   #names = new Set<string>();
 
+  get size(): number {
+    return this.#names.size;
+  }
+
   add(name: string): void {
     if (this.#names.add(name).size >= 2 * KNOBS.newcomers) this.#names = new Set(this.#first(KNOBS.newcomers));
   }

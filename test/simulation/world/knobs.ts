@@ -19,6 +19,8 @@ const SMALL: Readonly<Record<keyof Knobs, readonly number[]>> = {
   walkedTopics: [1, 2],
   admittedTopics: [0, 1],
   selections: [12, 30],
+  feedNames: [20, 200],
+  waitingFeeds: [100],
   feedsPerTopic: [10],
   exactCommits: [0, 1_000_000],
   timerRenewalMs: [500, 3_000],
