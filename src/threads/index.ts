@@ -50,7 +50,7 @@ const OPTIONS: ReadonlySet<string> = new Set<keyof IsolatedOptions>(['runtime', 
  * ends that thread or process, and starts another.
  *
  * @param module a `file:` URL, or an absolute path
- * @throws QueueError `invalid-input`
+ * @throws QueueError `invalid-input`; `unsupported` in a bundle
  */
 export function isolated(module: URL | string, options: IsolatedOptions = {}): IsolatedHandler {
   checkFields(options, '', 'the options of isolated()', OPTIONS, '{"size": 4}');

@@ -4,8 +4,10 @@
  */
 import { fork } from 'node:child_process';
 import type { EventEmitter } from 'node:events';
+import { existsSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
 import { Worker } from 'node:worker_threads';
+import { QueueError } from '../core/errors.ts';
 import type { Reply, Request } from './worker.ts';
 
 /** The members' entry point. It is in `dist` even if this file runs from `src`, because a thread cannot load TypeScript. */
@@ -81,7 +83,12 @@ export class Pool {
   readonly #jobs = new Map<Member, Job>();
   readonly #waiting = new Set<Job>();
 
+  /** @throws QueueError `unsupported` if a bundler has separated this file from the members' entry point */
   constructor(runtime: keyof typeof RUNTIMES, size: number) {
+    if (!existsSync(ENTRY)) {
+      const advice = 'keep the package out of your bundle, for example with --external:ebbmark';
+      throw new QueueError('unsupported', `isolated() needs the file ${ENTRY}; ${advice}`);
+    }
     this.#runtime = runtime;
     this.#size = size;
   }
