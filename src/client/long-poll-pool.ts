@@ -36,6 +36,11 @@ export class LongPollPool {
     this.#short = new Semaphore(this.#shortLimit);
   }
 
+  /** Whether polls wait for a connection. A wait can then reach its time-out without a recent answer. */
+  get isCrowded(): boolean {
+    return this.#short.waiting > 0;
+  }
+
   /**
    * Runs one poll as soon as a connection is free.
    * @param isFirst whether this is the caller's first poll

@@ -200,6 +200,13 @@ export class Publisher<T = AnyTopics> extends Drainable {
       const task = await noteResultWait(topic, this.#poll(topic, id, timeoutMs, controller.signal));
       if (task.settledAt === null) throw late();
       return resultOf(task);
+    } catch (error) {
+      // Asks once more, because the task may have been settled while this wait stood in line.
+      if (timeoutMs && error instanceof ResultTimeoutError && this.#context.polls.isCrowded)
+        return await this.#result(topic, id, { timeoutMs: 0, signal }).catch((last: unknown) => {
+          throw last instanceof ResultTimeoutError ? error : last;
+        });
+      throw error;
     } finally {
       clearTimeout(timer);
       unlink();

@@ -1,8 +1,12 @@
-import { expect, test, vi } from 'vitest';
+import { expect, onTestFinished, test, vi } from 'vitest';
+import { untilAborted } from '../../src/client/abort.ts';
 import { Connection } from '../../src/client/connection.ts';
 import { ConnectionError } from '../../src/client/errors.ts';
+import { Client } from '../../src/client/index.ts';
 import { LongPollPool, pollUntil } from '../../src/client/long-poll-pool.ts';
 import { deferred } from '../../src/engine/util/deferred.ts';
+import { serverForTest } from '../http/support/server.ts';
+import { ackAll } from '../support/queue.ts';
 import { times } from '../support/times.ts';
 
 const never = new AbortController().signal;
@@ -80,4 +84,18 @@ test('in an outage, queued waits fail with the first ones, and a later wait trie
   await Promise.all(times(20, () => expect(wait(ask)).rejects.toBe(lost)));
   expect(ask).toHaveBeenCalledTimes(3);
   expect(await wait(async () => 'back')).toBe('back');
+});
+
+test('a result that came while its wait stood in line is found', async () => {
+  const { queue, url } = await serverForTest();
+  const client = new Client(url);
+  onTestFinished(() => client.close());
+  const task = await client.publisher().publish('t', 1);
+  vi.spyOn(LongPollPool.prototype, 'isCrowded', 'get').mockReturnValueOnce(true);
+  vi.spyOn(LongPollPool.prototype, 'take').mockImplementationOnce((signal) =>
+    untilAborted(deferred<never>().promise, signal),
+  );
+  const result = task.result({ timeoutMs: 1 });
+  await ackAll(queue, await queue.lease());
+  expect(await result).toBeNull();
 });
