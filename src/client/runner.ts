@@ -1,8 +1,8 @@
 /** The runner calls one subscriber's handlers, and settles their tasks. It stops waiting for a hung handler. */
 import { read } from '../core/attempt-error.ts';
-import { invalid, textOfError } from '../core/errors.ts';
+import { invalid, isInstance, textOfError } from '../core/errors.ts';
 import { processing } from '../telemetry/spans.ts';
-import { HandlerHungError } from './attempt-errors.ts';
+import { AttemptEndedError, HandlerHungError } from './attempt-errors.ts';
 import { ABORT_GRACE_MS, type Delivery, type DeliveryHost } from './delivery.ts';
 import { isAboutContent, UnrecoverableError } from './errors.ts';
 import { type HandlerScope, handlerEnded, inHandlerScope } from './handler-scope.ts';
@@ -52,6 +52,12 @@ export const eachBatch =
  */
 const finishedBadly = (error: unknown): Error =>
   new UnrecoverableError(`${textOfError(error)} (the handler had finished)`);
+
+/** Whether an error comes from an aborted signal, or from the settlement of a task whose attempt was over. */
+const isEndOfAttempt = (error: unknown): boolean =>
+  isError(error) &&
+  (read(error, 'code') === 'lease-lost' ||
+    [error, read(error, 'cause')].some((one) => isInstance(one, AttemptEndedError)));
 
 const outcomeOf = (value: unknown): Outcome => (isError(value) ? { error: value } : { result: value });
 
@@ -179,8 +185,14 @@ export class Runner {
         owner: this.#host.owner,
         work: () => (state === 'running' ? 1 + tasks.filter(({ hasEnded }) => !hasEnded).length : 0),
       };
+      const onError = (error: unknown): void => {
+        // The end of one attempt has stopped the handler of a batch. That is no failure of its other tasks.
+        if (isEndOfAttempt(error) && tasks.some(({ isOpen }) => !isOpen))
+          for (const task of tasks) if (task.isOpen) void task.giveBack();
+        onReturn(tasks.map(() => ({ error })));
+      };
       for (const task of tasks) task.begin(onClosed);
-      inHandlerScope(scope, call).then(onReturn, (error: unknown) => onReturn(tasks.map(() => ({ error }))));
+      inHandlerScope(scope, call).then(onReturn, onError);
     });
   }
 

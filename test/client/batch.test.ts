@@ -27,6 +27,20 @@ onBoth('a batch handler', (it) => {
     expect(batches.flat()).toEqual([...Array(25).keys()]);
   });
 
+  it.for<[string, (task: Task) => unknown]>([
+    ['its settlement', (task) => task.success()],
+    ['its signal', (task) => task.signal.throwIfAborted()],
+  ])('that a cancelled task stops through %s fails no other task', async ([, use], { client, queue }) => {
+    await queue.enqueue('t', tasksOf(3, { maxAttempts: 1 }));
+    void client.subscriber('t').runBatch(async (tasks) => {
+      if (tasks.length < 3) return;
+      const [task] = tasks as [Task];
+      await Promise.all([once(task.signal, 'abort'), queue.cancel('t', task.id)]);
+      await use(task);
+    });
+    expect((await outcomesIn(queue)).map(([state]) => state)).toEqual(['cancelled', 'done', 'done']);
+  });
+
   it('has an outcome for each task', async ({ client, queue }) => {
     await queue.configure('t', { backoffMs: 0 });
     await queue.enqueue('t', tasksOf(4));
