@@ -147,10 +147,6 @@ export class Delivery implements Task, LeaseListener {
     return Math.max(WAIT_FOR_START.ms, (this.maxRunMs ?? Number.POSITIVE_INFINITY) * WAIT_FOR_START.share);
   }
 
-  get hasWaitedTooLong(): boolean {
-    return performance.now() - this.#lease.arrivedAt > this.maxWaitMs;
-  }
-
   get hasEnded(): boolean {
     return this.#hasEnded;
   }
@@ -172,6 +168,20 @@ export class Delivery implements Task, LeaseListener {
       this.#begunAt = null;
       this.#lease.limit(Number.POSITIVE_INFINITY);
     }
+  }
+
+  /**
+   * Lets the standby release a task with a time-out, if other handlers block the event loop before this one begins.
+   * @returns a function that ends the wait. Await something after it, so that the standby learns of it before user code
+   */
+  waitForStart(): () => void {
+    if (this.maxRunMs === null || !this.isOpen) return () => {};
+    const [lease, since] = [this.#lease, performance.now()];
+    lease.backUp({ release: [{ leaseId: lease.leaseId }] }, this.maxWaitMs);
+    return () => {
+      if (performance.now() - since > this.maxWaitMs) void this.giveBack();
+      else if (this.isOpen) lease.cover();
+    };
   }
 
   /** Marks the task as handed to user code, and starts the subscriber's time-out. */

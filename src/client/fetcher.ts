@@ -7,7 +7,6 @@
  */
 import { setMaxListeners } from 'node:events';
 import { ROOT_CONTEXT } from '@opentelemetry/api';
-import { eventLoopYielder } from '../api/event-loop-yielder.ts';
 import type { LeasedTask, LeaseRequest } from '../api/queue.ts';
 import { LEASE_TASKS, LEASE_TOPICS } from '../core/bounds.ts';
 import { QueueError } from '../core/errors.ts';
@@ -22,6 +21,7 @@ import type { Delivery } from './delivery.ts';
 import { ConnectionError, isRefusal } from './errors.ts';
 import { topicsAwaitedByDrains } from './handler-scope.ts';
 import { HttpQueue } from './http-queue.ts';
+import { StartGate } from './start-gate.ts';
 import type { SubscriberSettings } from './subscriber-options.ts';
 import { admitSuspect, runsSuspect } from './suspects.ts';
 
@@ -75,7 +75,7 @@ type Demand = Pick<LeaseRequest, 'max' | 'ahead' | 'waitMs' | 'topics'>;
 
 export class Fetcher {
   readonly automaticPrefetch = new AutomaticPrefetch();
-  readonly #overdueTurn = eventLoopYielder();
+  readonly gate = new StartGate();
   readonly #context: ClientContext;
   readonly #settings: SubscriberSettings;
   readonly #host: FetcherHost;
@@ -87,8 +87,6 @@ export class Fetcher {
   readonly #stopped = new AbortController();
   readonly #limit = new AdaptiveLimit(LEASE_TASKS);
   #isAborted = false;
-  /** Whether the queue has ever sent a task with a time-out. */
-  #hasTimeOuts = false;
   #isLeasing = false;
   /** The latest lease call whose `waitMs` ends at a batch's deadline. `takeMany` waits for it; see `LAST_POLL_MS`. */
   #batchPoll = Promise.resolve();
@@ -111,23 +109,6 @@ export class Fetcher {
 
   get takenCount(): number {
     return this.#taken.size;
-  }
-
-  /**
-   * Returns a promise for a callback of the event loop that no other task shares, if tasks have time-outs. Await it
-   * before a task starts. Otherwise a handler could block before the client sees that the previous one has finished.
-   */
-  ownCallback(): Promise<void> | null {
-    return this.#hasTimeOuts ? new Promise((resolve) => setImmediate(resolve)) : null;
-  }
-
-  /**
-   * Returns a promise for the next turn of the event loop, if one is overdue. Await it before a task starts. Otherwise
-   * CPU-bound handlers would run back to back in microtasks, and starve acks and extensions.
-   */
-  nextTurn(): Promise<void> | null {
-    const turn = this.#overdueTurn();
-    return turn && (this.ownCallback() ?? turn);
   }
 
   /** Takes the oldest prefetched task. @returns null if the buffer is empty */
@@ -276,7 +257,7 @@ export class Fetcher {
   #deliver(tasks: readonly LeasedTask[], askedAt: number, unreadMs: number): readonly Delivery[] {
     const { leaseMs } = this.#settings.request;
     const mayStart = (delivery: Delivery): boolean => {
-      this.#hasTimeOuts ||= delivery.maxRunMs !== null;
+      this.gate.hasTimeOuts ||= delivery.maxRunMs !== null;
       const isStale = unreadMs > Math.min(delivery.maxWaitMs, leaseMs * UNREAD_SHARE);
       if (isStale) void delivery.giveBack();
       return !isStale && (delivery.lapses === 0 || admitSuspect(delivery, leaseMs));

@@ -39,7 +39,7 @@ const COVERED_LEASES = 10;
  */
 const WAIT_STEPS = 20;
 /** The standby leaves a settlement to the client for at least this long. */
-const SETTLEMENT_MS = 100;
+const SETTLEMENT_MS = 200;
 
 /**
  * Returns how long before its end to extend a lease. The time suffices for two tries, because the first may get no
@@ -157,24 +157,25 @@ export class ActiveLease {
 
   /**
    * Stops the regular extensions, and lets the standby extend the lease while the settlement is in flight.
-   * `#cover(null)` lets the standby continue past the subscriber's `maxRunMs`, because a large result may take longer
+   * `cover(null)` lets the standby continue past the subscriber's `maxRunMs`, because a large result may take longer
    * to upload.
    */
   beginSettling(): void {
-    if (this.#isKept && this.#extender.options.maxRunMs !== null) this.#cover(null);
+    if (this.#isKept && this.#extender.options.maxRunMs !== null) this.cover(null);
     this.drop();
   }
 
   /**
    * Hands the standby a copy of the settlement, if the queue has a time-out for the task. Otherwise finished work would
    * run again when another handler blocks the event loop beyond that time-out.
+   * @param undoMs for how long `cover` can certainly take the settlement back
    */
-  backUp(settlement: SettleRequest): void {
+  backUp(settlement: SettleRequest, undoMs = 0): void {
     if (this.#maxRunMs === NEVER) return;
     const leftMs = this.arrivedAt + this.#maxRunMs - performance.now();
     const { from, until } = this.#coverOf(null);
-    const dueAt = Date.now() + Math.max(SETTLEMENT_MS, leftMs / 2);
-    this.#extender.options.standby.set(this.leaseId, { from: Math.min(from, dueAt), until }, settlement);
+    const dueAt = Math.max(Date.now() + undoMs + SETTLEMENT_MS, Math.min(from, Date.now() + leftMs / 2));
+    this.#extender.options.standby.set(this.leaseId, { from: dueAt, until }, settlement);
   }
 
   /**
@@ -220,7 +221,8 @@ export class ActiveLease {
     this.#listener.timedOut(new AttemptEndedError('timed-out', detail));
   }
 
-  #cover(maxRunMs: number | null): void {
+  /** Lets the standby extend the lease. This replaces a settlement from `backUp`. */
+  cover(maxRunMs = this.#extender.options.maxRunMs): void {
     this.#extender.options.standby.set(this.leaseId, this.#coverOf(maxRunMs));
   }
 
@@ -240,8 +242,8 @@ export class ActiveLease {
 
   /** Plans the next extension. */
   #schedule(): void {
-    const { leaseMs, leadMs, maxRunMs } = this.#extender.options;
-    this.#cover(maxRunMs);
+    const { leaseMs, leadMs } = this.#extender.options;
+    this.cover();
     this.#stepEndsAt = Math.max(this.#askedAt, this.arrivedAt) + leaseMs - leadMs;
     this.#stepsLeft = WAIT_STEPS;
     this.#arm(this.#askedAt + leaseMs - leadMs);

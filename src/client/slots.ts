@@ -56,6 +56,7 @@ export class Slots {
 
   async #loop(take: () => Promise<readonly Delivery[]>): Promise<void> {
     const { fetcher, runner, prepare, untilRoom } = this.#host;
+    const { gate } = fetcher;
     this.#loops++;
     try {
       for (let taken = await take(); taken.length > 0; taken = await take()) {
@@ -63,12 +64,8 @@ export class Slots {
           const preparing = prepare(task);
           if (preparing !== null) await preparing;
         }
-        const callback = fetcher.ownCallback();
-        if (callback !== null) await callback;
-        for (let turn = fetcher.nextTurn(); turn !== null; turn = fetcher.nextTurn()) {
-          await turn;
-          for (const task of taken) if (task.hasWaitedTooLong) void task.giveBack();
-        }
+        if (gate.hasTimeOuts) await gate.ownTurn(taken);
+        else for (let turn = gate.nextTurn(); turn !== null; turn = gate.nextTurn()) await turn;
         const tasks = taken.filter(({ isOpen }) => isOpen);
         if (tasks.length === 0) continue;
         const begunAt = performance.now();

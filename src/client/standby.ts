@@ -4,7 +4,7 @@
  *
  * Each lease has a *cover*: the period in which the standby extends it. Each regular extension postpones the cover, so
  * a standby is normally idle. No extension goes beyond the time-out of a task, so the standby sends the settlement of
- * such a task instead, once its handler has finished.
+ * such a task instead: that of its finished handler, or a release if the handler has not begun.
  *
  * For a server, the standby is a thread. For an embedded queue, see `core/local-leases.ts`.
  */
@@ -45,16 +45,20 @@ function send({ request, tunnel }, body, signal) {
   });
 }
 
-require('node:worker_threads').parentPort.on('message', ({ port, leaseMs }) => {
+const { parentPort, receiveMessageOnPort } = require('node:worker_threads');
+
+parentPort.on('message', ({ port, leaseMs }) => {
   const periodMs = Math.min(leaseMs / 10, 3000);
   const covers = new Map();
-  let route, timer, ticksAt = Infinity;
+  let route, timer, ticksAt = Infinity, isClosed = false;
   const tickBy = (at) => {
-    if (at >= ticksAt) return;
+    if (at >= ticksAt || isClosed) return;
     clearTimeout(timer);
     timer = setTimeout(tick, (ticksAt = at) - Date.now());
   };
   function tick() {
+    // Reads waiting messages first, because they may take a settlement back.
+    for (let next; (next = receiveMessageOnPort(port)); ) apply(next.message);
     const now = Date.now();
     let [call, bytes, next] = [{}, 0, now + periodMs];
     const flush = () => {
@@ -75,9 +79,7 @@ require('node:worker_threads').parentPort.on('message', ({ port, leaseMs }) => {
     ticksAt = Infinity;
     tickBy(next);
   }
-  tick();
-  port.on('close', () => clearTimeout(timer));
-  port.on('message', ({ changes, route: latest }) => {
+  function apply({ changes, route: latest }) {
     route = latest;
     for (let at = 0; at < changes.length; at += 4) {
       const [leaseId, from, until, body] = changes.slice(at, at + 4);
@@ -85,7 +87,12 @@ require('node:worker_threads').parentPort.on('message', ({ port, leaseMs }) => {
       else covers.set(leaseId, { from, until, body });
       if (body !== null) tickBy(from);
     }
+  }
+  port.on('message', apply).on('close', () => {
+    isClosed = true;
+    clearTimeout(timer);
   });
+  tick();
 });`;
 
 /** All clients of a process share one thread. It starts with the first lease, and ends when they are all closed. */

@@ -278,11 +278,9 @@ export class Subscriber<K extends Task = Task> extends Drainable implements Asyn
       const delivery = this.#fetcher.takeBuffered() ?? (await this.#fetcher.takeNext(takers));
       if (delivery === null) return null;
       await this.#prepare(delivery);
-      await this.#fetcher.ownCallback();
-      for (let turn = this.#fetcher.nextTurn(); turn !== null; turn = this.#fetcher.nextTurn()) {
-        await turn;
-        if (delivery.hasWaitedTooLong) void delivery.giveBack();
-      }
+      const { gate } = this.#fetcher;
+      if (gate.hasTimeOuts) await gate.ownTurn([delivery]);
+      else for (let turn = gate.nextTurn(); turn !== null; turn = gate.nextTurn()) await turn;
       if (delivery.isOpen) return delivery.begin(null);
     }
   }

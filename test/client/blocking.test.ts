@@ -91,6 +91,16 @@ it('finished tasks with a time-out are settled while the next handler blocks', a
   expect(taskOf('fails')).toMatchObject({ state: 'dead', reason: 'no' });
 });
 
+it('tasks with a time-out that wait behind a blocking handler go back, and keep their attempts', async () => {
+  const { queue, url } = await serverForTest();
+  const timed = { payload: 'works', maxRunMs: 4_000, maxAttempts: 1 };
+  await queue.enqueue('t', [{ payload: 'blocks' }, timed, timed]);
+  startWorker({ url }, {}, MIXED_WORKER);
+  await eventually(() => queue.status().delivered === 3);
+  await eventually(async () => (await queue.topic('t')).counts.leased === 1);
+  expect((await queue.topic('t')).counts).toMatchObject({ ready: 2, dead: 0 });
+});
+
 it('an embedded queue completes a finished task whose time-out passes in a block', async ({ client, queue }) => {
   await queue.enqueue('t', [{ payload: 0, maxRunMs: 500, maxAttempts: 1 }, { payload: 1_200 }]);
   void client.subscriber('t').run(({ payload }) => void block(payload), { concurrency: 2 });
