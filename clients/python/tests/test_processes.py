@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import importlib
+import os
 import signal
 import subprocess
 import sys
@@ -10,11 +12,12 @@ import time
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
+from pathlib import Path
 
 import pytest
 from support import PATIENCE, Proxy, Server, eventually, running, server_of_its_own
 
-from ebbmark import Client, NewTask
+from ebbmark import Client, EbbmarkError, NewTask
 
 START = """
 import os, signal, sys, threading, time
@@ -503,3 +506,14 @@ threading.Thread(target=answer.done).start()
 """
     with running(text) as program:
         assert program.end() == 0
+
+
+def test_a_child_that_hangs_in_its_imports_ends_the_worker(
+    client: Client, topic: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    source = f"import os, threading\nif os.getpid() != {os.getpid()}: threading.Event().wait()\ndef handle(task): pass"
+    (tmp_path / "hangs_in_child.py").write_text(source)
+    monkeypatch.setattr(sys, "path", [str(tmp_path), *sys.path])
+    monkeypatch.setattr("ebbmark._child_process._START_SECONDS", 0.5)
+    with pytest.raises(EbbmarkError, match="has not finished its imports"):
+        client.subscriber(topic).run_in_processes(importlib.import_module("hangs_in_child").handle)

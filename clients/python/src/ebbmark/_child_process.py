@@ -21,8 +21,10 @@ import pickle
 import signal
 import sys
 import threading
+import time
 from collections.abc import Callable, Sequence
 from concurrent.futures import Future
+from functools import partial
 from typing import TYPE_CHECKING, Any, Protocol
 
 from ._batcher import answer_to_come
@@ -41,6 +43,8 @@ if TYPE_CHECKING:
 
 _POLL_SECONDS = 0.1
 _EXIT_SECONDS = 1.0
+_START_SECONDS = 300.0
+"""Imports may load a large model, but may also hang in a connection."""
 _START_RETRIES = 2
 """The system may kill a process during its imports. Only repeated failures mean that the handler cannot be imported."""
 
@@ -100,8 +104,15 @@ class ChildProcess:
             process.start()
             childs_end.close()
             self._child = (process, pipe)
-            self._receive(lambda: ClientDrainingError() if self._leasing.is_stopped else None)
+            self._receive(partial(self._reason_to_end_start, time.monotonic()))
         return self._handle
+
+    def _reason_to_end_start(self, began_at: float) -> Exception | None:
+        if self._leasing.is_stopped:
+            return ClientDrainingError()
+        if time.monotonic() - began_at > _START_SECONDS:
+            return EbbmarkError(f"the handler's process has not finished its imports within {_START_SECONDS:g} s")
+        return None
 
     def _handle(self, tasks: Sequence[Task[Any]]) -> None:
         (task,) = tasks
