@@ -116,8 +116,10 @@ export function batchSettings(handler: unknown, options: PlainBatchOptions): Run
   if (typeof handler !== 'function') {
     throw invalid('/handler', handler, 'a function', 'async (task) => send(task.payload)');
   }
+  const concurrency = optionalInteger(options.concurrency, '/concurrency', 1, LEASE_TASKS) ?? 1;
   return {
-    concurrency: optionalInteger(options.concurrency, '/concurrency', 1, LEASE_TASKS) ?? 1,
+    // Further slots would lease tasks that wait for the pool of an `isolated` handler, while their time-outs run.
+    concurrency: Math.min(concurrency, (handler as { readonly poolSize?: number }).poolSize ?? concurrency),
     size: optionalInteger(options.size, '/size', 1, LEASE_TASKS) ?? 100,
     waitMs: optionalInteger(options.waitMs, '/waitMs', 0, WAIT_MS) ?? 50,
   };

@@ -23,7 +23,7 @@ export interface IsolatedOptions {
    * needs less memory, but cannot be killed during a native call. Default: `process`.
    */
   readonly runtime?: 'thread' | 'process';
-  /** The maximum number of threads or processes. Give `run` the same `concurrency`. Default: the number of cores. */
+  /** The maximum number of threads or processes. `run` uses no higher `concurrency`. Default: the number of cores. */
   readonly size?: number;
 }
 
@@ -33,6 +33,8 @@ export interface IsolatedOptions {
  */
 export interface IsolatedHandler {
   (task: Task): Promise<ResultOf<AnyTopics, string>>;
+  /** The `size` of the pool. `run` lowers its `concurrency` to it. */
+  readonly poolSize: number;
   /** Ends all threads or processes. Call this after the drain. */
   close(): Promise<void>;
 }
@@ -57,14 +59,15 @@ export function isolated(module: URL | string, options: IsolatedOptions = {}): I
   const url = urlOf(module);
   const { runtime = 'process' } = options;
   if (!Object.hasOwn(RUNTIMES, runtime)) throw invalid('/runtime', runtime, '"thread" or "process"', '"process"');
-  const pool = new Pool(runtime, optionalInteger(options.size, '/size', 1, LEASE_TASKS) ?? availableParallelism());
+  const poolSize = optionalInteger(options.size, '/size', 1, LEASE_TASKS) ?? availableParallelism();
+  const pool = new Pool(runtime, poolSize);
   const handler = async (task: Task): Promise<unknown> => {
     const reply = await pool.run({ url, task: dataOf(task) }, task.signal);
     if ('result' in reply) return typeof reply.result === 'string' ? JSON.parse(reply.result) : reply.result;
     if ('snooze' in reply) return task.snooze(...reply.snooze);
     throw errorOf(reply.nack);
   };
-  return Object.assign(handler, { close: () => pool.close() });
+  return Object.assign(handler, { poolSize, close: () => pool.close() });
 }
 
 function urlOf(module: URL | string): string {

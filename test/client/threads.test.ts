@@ -103,6 +103,14 @@ it('by default, an abort ends a native call, and the program that the handler ha
   expect(await reader.readFile('utf8')).toBe('');
 });
 
+it('a run leases no more tasks than its pool can start', async () => {
+  const { client, queue } = await startWorld();
+  await queue.enqueue('t', Array(3).fill({ payload: 'spin' }));
+  void client.subscriber('t').run(isolatedForTest(HANDLER, { size: 1 }), { concurrency: 3 });
+  await vi.waitFor(() => expect(client.health().running).toBeGreaterThan(0), 20_000);
+  expect(queue.status()).toMatchObject({ leased: 1, ready: 2 });
+});
+
 it('tasks beyond the size of the pool wait for their turn, unless they are aborted', async () => {
   const handler = isolatedForTest(HANDLER, { runtime: 'thread', size: 1 });
   const attempt = new AbortController();
