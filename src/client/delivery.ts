@@ -166,7 +166,7 @@ export class Delivery implements Task, LeaseListener {
     } finally {
       this.finish();
       this.#begunAt = null;
-      this.#lease.limit(Number.POSITIVE_INFINITY);
+      if (this.#host.maxRunMs !== null) this.#lease.limit(Number.POSITIVE_INFINITY);
     }
   }
 

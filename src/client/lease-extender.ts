@@ -20,8 +20,6 @@ export interface ExtenderOptions {
   readonly leadMs: number;
   /** Extends a lease by one lease time. */
   readonly extend: (leaseId: string) => Promise<SettleItem>;
-  /** The subscriber's time-out for an attempt. */
-  readonly maxRunMs: number | null;
   readonly standby: Standby;
 }
 
@@ -156,12 +154,11 @@ export class ActiveLease {
   }
 
   /**
-   * Stops the regular extensions, and lets the standby extend the lease while the settlement is in flight.
-   * `cover(null)` lets the standby continue past the subscriber's `maxRunMs`, because a large result may take longer
-   * to upload.
+   * Stops the regular extensions, and lets the standby extend the lease while the settlement is in flight. It may go on
+   * past the subscriber's time-out, because a large result may take longer to upload.
    */
   beginSettling(): void {
-    if (this.#isKept && this.#extender.options.maxRunMs !== null) this.cover(null);
+    if (this.#isKept && this.#ownLimit !== null) this.cover(NEVER);
     this.drop();
   }
 
@@ -173,7 +170,7 @@ export class ActiveLease {
   backUp(settlement: SettleRequest, undoMs = 0): void {
     if (this.#maxRunMs === NEVER) return;
     const leftMs = this.arrivedAt + this.#maxRunMs - performance.now();
-    const { from, until } = this.#coverOf(null);
+    const { from, until } = this.#coverOf(NEVER);
     const dueAt = Math.max(Date.now() + undoMs + SETTLEMENT_MS, Math.min(from, Date.now() + leftMs / 2));
     this.#extender.options.standby.set(this.leaseId, { from: dueAt, until }, settlement);
   }
@@ -189,7 +186,11 @@ export class ActiveLease {
   /** Makes the attempt time out `ms` from now, unless the queue's time-out comes first. */
   limit(ms: number): void {
     this.#ownLimit = { ms, at: performance.now() + ms };
-    if (this.#isKept) this.#extender.keep(this);
+    if (!this.#isKept) return;
+    this.#extender.keep(this);
+    this.cover();
+    // The handler may block before the next microtask.
+    this.#extender.options.standby.flush?.();
   }
 
   onDue(now: number): void {
@@ -222,21 +223,21 @@ export class ActiveLease {
   }
 
   /** Lets the standby extend the lease. This replaces a settlement from `backUp`. */
-  cover(maxRunMs = this.#extender.options.maxRunMs): void {
-    this.#extender.options.standby.set(this.leaseId, this.#coverOf(maxRunMs));
+  cover(endsAt = this.#ownLimit?.at ?? NEVER): void {
+    this.#extender.options.standby.set(this.leaseId, this.#coverOf(endsAt));
   }
 
   /**
    * Returns when the standby must extend this lease. The standby starts once the regular extension is `leadMs / 4` overdue.
-   * It stops `COVERED_LEASES` lease times from now, or `maxRunMs` from now if that is sooner.
+   * It stops `COVERED_LEASES` lease times from now, or at the monotonic time `endsAt` if that is sooner.
    */
-  #coverOf(maxRunMs: number | null): Cover {
+  #coverOf(endsAt: number): Cover {
     const { leaseMs, leadMs } = this.#extender.options;
     const extendAt = this.#askedAt + leaseMs - leadMs;
     const now = Date.now();
     return {
       from: now + extendAt - performance.now() + leadMs / 4,
-      until: now + Math.min(COVERED_LEASES * leaseMs, maxRunMs ?? NEVER),
+      until: now + Math.min(COVERED_LEASES * leaseMs, endsAt - performance.now()),
     };
   }
 

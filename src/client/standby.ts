@@ -18,6 +18,8 @@ export interface Standby {
   /** @param settlement a request with one item, to send in place of an extension */
   set(leaseId: string, cover: Cover, settlement?: SettleRequest): void;
   delete(leaseId: string): void;
+  /** Applies all changes now, instead of in a microtask. Absent: they apply at once. */
+  flush?(): void;
 }
 
 /**
@@ -121,7 +123,7 @@ class ThreadStandby implements Standby {
 
   set(leaseId: string, cover: Cover | null, settlement?: SettleRequest): void {
     // Flushes in a microtask, so that the thread learns of new leases before their handlers can block the event loop.
-    if (this.#changes.length === 0) queueMicrotask(() => this.#flush());
+    if (this.#changes.length === 0) queueMicrotask(() => this.flush());
     const body = settlement === undefined ? null : this.#queue.settleBody(settlement);
     this.#changes.push(leaseId, cover?.from ?? null, cover?.until ?? null, body);
   }
@@ -130,9 +132,9 @@ class ThreadStandby implements Standby {
     this.set(leaseId, null);
   }
 
-  #flush(): void {
+  flush(): void {
     try {
-      if (this.#closing.aborted || this.#hasFailed) return;
+      if (this.#closing.aborted || this.#hasFailed || this.#changes.length === 0) return;
       this.#port ??= this.#connect();
       this.#port.postMessage({ changes: this.#changes, route: this.#queue.settleRoute() });
     } catch (error) {

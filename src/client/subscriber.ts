@@ -84,12 +84,11 @@ export class Subscriber<K extends Task = Task> extends Drainable implements Asyn
     });
     this.#settlements = settlements;
     const extend = (leaseId: string) => settlements.extend(leaseId, leaseMs);
-    const { maxRunMs } = settings;
     const standby = context.standbyFor(leaseMs);
     const host: DeliveryHost = {
       settlements,
-      leases: new LeaseExtender({ leaseMs, leadMs, maxRunMs, extend, standby }, context.backend, closing),
-      maxRunMs,
+      leases: new LeaseExtender({ leaseMs, leadMs, extend, standby }, context.backend, closing),
+      maxRunMs: settings.maxRunMs,
       report: this.#report,
       ended: (delivery, error) => {
         this.#fetcher.remove(delivery);

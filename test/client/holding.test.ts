@@ -122,6 +122,18 @@ it("the standby keeps a finished task's lease beyond the subscriber's time-out",
   expect(isExtensionLate(leaseId, Date.now() + 60_000)).toBe(true);
 });
 
+it("the standby counts the subscriber's time-out from the start of the handler", async () => {
+  const { client, queue } = await startWorld();
+  await queue.enqueue('waits', tasksOf(2));
+  const tasks = client.subscriber('waits', { maxRunMs: 10_000, prefetch: 1 })[Symbol.asyncIterator]();
+  const covered = () =>
+    [...localLeases.keys()].filter((id) => id.endsWith('.waits') && isExtensionLate(id, Date.now() + 60_000));
+  await tasks.next();
+  expect(covered()).toHaveLength(1);
+  await tasks.next();
+  expect(covered()).toHaveLength(0);
+});
+
 it('a worker takes no further task while large results wait for a connection', async () => {
   const sent = deferred<void>();
   const { queue, client } = await startTapped((queue) => ({
