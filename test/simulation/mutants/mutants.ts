@@ -88,8 +88,8 @@ export const MUTANTS: readonly Mutant[] = [
   one(
     'loading-topic-loses-turn',
     'a lease skips a topic that is not cached',
-    'if (misses.length > 0) throw new CacheMiss(misses);',
-    '',
+    'if (isOutOfLoads && tasks.length > 0) return true; throw new CacheMiss(misses);',
+    'return false;',
   ),
   one(
     'purged-is-leased',
