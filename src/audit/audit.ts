@@ -61,7 +61,11 @@ async function checkSchedule(audit: Audit, before: Rows['schedule']): Promise<vo
     return audit.repair({ table: 'schedule', before, after: null });
   }
   const fault = faultOf(() => timetableOf(pattern, timeZone).next(0));
-  if (fault !== null) audit.report('unreadable-schedule', { topic, key: name }, fault, 'set the schedule again');
+  if (fault !== null) return audit.report('unreadable-schedule', { topic, key: name }, fault, 'set the schedule again');
+  const nextAt = before.paused ? null : timetableOf(pattern, timeZone).next(before.firedUpTo);
+  if (nextAt === null || (before.nextAt !== null && before.nextAt <= nextAt)) return;
+  audit.report('late-schedule', { topic, key: name }, `its timer is ${before.nextAt}, not ${nextAt}`, null);
+  await audit.repair({ table: 'schedule', before, after: { ...before, version: before.version + 1, nextAt } });
 }
 
 /**

@@ -16,6 +16,7 @@ export const RULES = {
   'taken-id': ['lost', 'a message id is taken by a task that has ended or is gone'],
   'endless-hold': ['lost', 'a debounced task waits for an earlier task that will never release it'],
   'late-timer': ['lost', 'a task is due, or expires, before the timer of its checkpoint'],
+  'late-schedule': ['lost', 'a schedule is due before its timer, so it fires late or never'],
   'lost-purge': ['disorder', 'a topic has lost the record of a purge, so its next purge would quarantine it'],
   'duplicate-task': ['disorder', 'a task has moved, but its old row is still live, so it would run twice'],
   'unreadable-settings': ['disorder', 'the settings of a topic or prefix cannot be read'],

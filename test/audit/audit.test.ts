@@ -8,7 +8,7 @@ import { EngineQueue } from '../../src/engine/queue.ts';
 import { opened } from '../storage/sqlite/support.ts';
 import { tempFile } from '../support/temp.ts';
 
-/** A store with two tasks that are ready, a leased one, a delayed one, a dead letter, and one that is done. */
+/** A store with two tasks that are ready, a leased one, a delayed one, a dead letter, one that is done, and a schedule. */
 async function worked(): Promise<string> {
   const path = tempFile();
   const queue = await EngineQueue.start(opened(path), { ...systemEnvironment(), soon: setImmediate }, silentLogger);
@@ -23,6 +23,7 @@ async function worked(): Promise<string> {
   await queue.enqueue('t', { payload: 'later', delayMs: 60_000, messageId: 'later' });
   const [done, dead] = await queue.lease({ max: 3, leaseMs: 600_000 });
   await queue.settle({ ack: [{ leaseId: done!.leaseId }], nack: [{ leaseId: dead!.leaseId, dead: true }] });
+  await queue.setSchedule('s', { topic: 't', pattern: '0 0 1 1 *', payload: 1 });
   await queue.stop();
   return path;
 }
@@ -56,6 +57,8 @@ test.each([
     { 'missing-checkpoint': [1, 1], 'wrong-count': [2, 2], 'late-timer': [1, 1] },
     {},
   ],
+  ['a lost timer of a schedule', 'UPDATE schedule SET next_at = NULL', { 'late-schedule': [1, 1] }, {}],
+  ['a late timer of a schedule', 'UPDATE schedule SET next_at = next_at + 1', { 'late-schedule': [1, 1] }, {}],
   ['open ranges', "UPDATE checkpoint SET open_ranges = '[0,1]' WHERE tier = 5", { 'wrong-ranges': [1, 1] }, {}],
   ['unreadable trim marks', "UPDATE checkpoint SET trim_marks = '{' WHERE tier = 5", { 'wrong-ranges': [1, 1] }, {}],
   ['a trim mark', "UPDATE checkpoint SET trim_marks = '[1,0,99,2,0]' WHERE tier = 5", { 'wrong-ranges': [1, 1] }, {}],
