@@ -1,7 +1,7 @@
 /** The queue when the wall clock and the monotonic clock show different times. */
 import { expect, onTestFinished, test } from 'vitest';
 import { openQueue } from '../../src/index.ts';
-import { ackAll, testQueue } from '../support/queue.ts';
+import { ackAll, releaseAll, testQueue } from '../support/queue.ts';
 import { tempFile } from '../support/temp.ts';
 
 test('a topic that is blocked until a time is served from then on', async () => {
@@ -29,6 +29,17 @@ test('a message id and a producer work after a fast clock has expired their rows
   await enqueue('b', 0);
   env.correct(-2 * 86_400_000);
   expect(await enqueue('a', 1)).toMatchObject([{ deduplicated: false }]);
+});
+
+test('a task that was released under a fast clock does not wait behind all later tasks', async () => {
+  const running = await testQueue({ path: tempFile() });
+  running.env.correct(86_400_000);
+  await running.queue.enqueue('t', { payload: 'released' });
+  await releaseAll(running.queue, await running.queue.lease());
+  running.env.correct(-86_400_000);
+  const queue = await running.restart();
+  await queue.enqueue('t', { payload: 'later' });
+  expect(await queue.lease()).toMatchObject([{ payload: 'released' }]);
 });
 
 test('a start with a slow clock does not repeat the last firing of a schedule', async () => {

@@ -362,7 +362,9 @@ function nextTask(engine: Engine, call: Call, log: Log, wanted: number): TaskRow
   if (retry === undefined || row === undefined) return undefined;
   if (retry === null && row === null) skipUnleasableLog(engine, call, log);
   if (retry === null || row === null) return retry ?? row;
-  return log.topic.settings.ordered || retry.changedAt < row.changedAt ? retry : row;
+  // A time in the future comes from a clock that was ahead. New tasks would overtake such a retry until then.
+  const isOlder = retry.changedAt < row.changedAt || retry.changedAt > call.now;
+  return log.topic.settings.ordered || isOlder ? retry : row;
 }
 
 /** Requests the uncached rows among a log's next `count` retries. It requests fewer if their rows are large. */
