@@ -91,6 +91,14 @@ describe('the rate of a key', () => {
     expect((await extend()).json).toMatchObject({ extend: [{ ok: true }] });
     await eventually(async () => (await extend()).status === 429);
   });
+
+  it('lets a worker watch its leases, although its other calls are refused', async () => {
+    const { key } = await server.newKey({ rate: { perSecond: 1, burst: 1 } });
+    await server.queue.enqueue('watched', [{ payload: 1 }]);
+    const [{ leaseId }] = (await send('POST', '/v1/leases', key, { topics: ['watched'] })).json.tasks;
+    await eventually(async () => (await send('GET', '/v1/topics', key)).status === 429);
+    expect((await send('POST', '/v1/leases/watch', key, { leaseIds: [leaseId], waitMs: 0 })).status).toBe(200);
+  });
 });
 
 describe('a key that is revoked while its call waits', () => {

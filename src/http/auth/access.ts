@@ -73,8 +73,8 @@ export function controlAccess(
   // If the server requires keys, callers without one see no topics.
   const seen = keys === null ? queue : new ScopedQueue(queue, []);
   const anybody: Caller = { key: null, account: accounts.anonymous, since: 0, queue: seen, recheck: async () => {} };
-  // Settlements have their own token buckets. Otherwise a key's other calls could starve the extensions of its leases.
-  const [settleLimits, otherLimits] = [new RateLimits(), new RateLimits()];
+  // The calls about a key's running leases have their own token buckets. Otherwise its other calls could starve them.
+  const [leaseLimits, otherLimits] = [new RateLimits(), new RateLimits()];
   const views = new WeakMap<Account, TopicQueue>();
 
   const queueOf = (key: KeyRow): TopicQueue => {
@@ -123,7 +123,7 @@ export function controlAccess(
         if (!(await keys.isValid(key))) throw unauthenticated();
       },
     };
-    const limits = request.routeOptions.config.budget === 'settle' ? settleLimits : otherLimits;
+    const limits = request.routeOptions.url?.startsWith('/v1/leases/') ? leaseLimits : otherLimits;
     const waitMs = limits.take(key, performance.now());
     if (waitMs > 0) reply.header('retry-after', Math.ceil(waitMs / 1000));
     request.denial = waitMs > 0 ? new QueueError('rate-limited', rateText(key)) : denialOf(key, access);
