@@ -247,6 +247,14 @@ export class Delivery implements Task, LeaseListener {
     if (!this.#isSettled && !this.#hasEnded) await this.#inBackground(this.snooze(delayMs));
   }
 
+  /** Releases a task whose answer may have waited for `ms` behind a blocked event loop. Reports a possible loss. */
+  giveBackUnread(ms: number): void {
+    void this.giveBack();
+    if (ms < (this.maxRunMs ?? 0)) return;
+    const detail = 'A handler has blocked the event loop, so this task could not begin, and may lose an attempt';
+    this.#host.report(new Error(`${detail}. Run handlers that compute with isolated()`), 'attempt', this);
+  }
+
   /** Aborts the signal without settling the task. If the lease is still valid, the task returns when it expires. */
   abandon(reason: unknown): void {
     this.#lease.drop();

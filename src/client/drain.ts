@@ -35,7 +35,8 @@ export interface DrainPart {
   idle(): Promise<void>;
   /** Refuses new work, and releases work that has not begun. It can be called again. */
   windDown(): void;
-  isWindingDown(): boolean;
+  /** Whether it refuses new work. */
+  isDraining(): boolean;
   /** Called at the drain's deadline. Aborts running handlers, and ends waits for results. */
   interrupt(): void;
   /** The first error that left work unfinished during the drain. */

@@ -74,7 +74,7 @@ export abstract class Drainable implements TwoPhase {
       failure: () => this.#failure,
       idle: () => new Promise((resolve) => this.#onIdle.push(resolve)),
       windDown: () => this.#windDown(),
-      isWindingDown: () => this.isDrainPending,
+      isDraining: () => this.#phase !== 'open',
       interrupt: () => this.#interrupted.abort(new ClientClosedError()),
     };
     const { report } = parent;

@@ -259,7 +259,7 @@ export class Fetcher {
     const mayStart = (delivery: Delivery): boolean => {
       this.gate.hasTimeOuts ||= delivery.maxRunMs !== null;
       const isStale = unreadMs > Math.min(delivery.maxWaitMs, leaseMs * UNREAD_SHARE);
-      if (isStale) void delivery.giveBack();
+      if (isStale) delivery.giveBackUnread(unreadMs);
       return !isStale && (delivery.lapses === 0 || admitSuspect(delivery, leaseMs));
     };
     return tasks.map((task) => this.#host.deliver(task, askedAt)).filter(mayStart);

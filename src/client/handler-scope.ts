@@ -6,7 +6,7 @@ import { AsyncLocalStorage, AsyncResource } from 'node:async_hooks';
 
 export interface HandlerScope {
   /** The handler's subscriber. */
-  readonly owner: { isWindingDown(): boolean };
+  readonly owner: { isDraining(): boolean };
   /**
    * While the handler runs, returns the number of its unfinished tasks, plus 1 for the handler itself. Returns 0 once
    * the handler has finished or is considered hung.
@@ -63,5 +63,5 @@ export function noteResultWait<T>(topic: string, wait: Promise<T>): Promise<T> {
  */
 export const topicsAwaitedByDrains = (): ReadonlySet<string> =>
   new Set(
-    [...resultWaits].filter(({ scope }) => scope.work() > 0 && scope.owner.isWindingDown()).map(({ topic }) => topic),
+    [...resultWaits].filter(({ scope }) => scope.work() > 0 && scope.owner.isDraining()).map(({ topic }) => topic),
   );

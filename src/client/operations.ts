@@ -83,7 +83,7 @@ export class Operations {
     work: () => this.#writes.size,
     idle: () => Promise.allSettled(this.#writes).then(() => {}),
     windDown: () => {},
-    isWindingDown: () => false,
+    isDraining: () => false,
     interrupt: () => {},
     failure: () => null,
   };

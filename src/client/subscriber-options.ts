@@ -33,7 +33,7 @@ export interface PlainSubscriberOptions extends Pick<LeaseRequest, 'maxPerTopic'
   readonly prefetch?: number;
   /**
    * The server ends this worker's leases once it has been disconnected for this many milliseconds. Each ended lease
-   * counts as an attempt. Combine it with a long `leaseMs` if handlers block the event loop. It has no effect on an
+   * counts as an attempt. The worker cannot reconnect while a handler blocks the event loop. It has no effect on an
    * embedded queue. Default: the tasks return when their leases expire.
    */
   readonly returnAfterMs?: number;

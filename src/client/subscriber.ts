@@ -221,14 +221,15 @@ export class Subscriber<K extends Task = Task> extends Drainable implements Asyn
 
   protected override stopAccepting(): void {
     this.#fetcher.stop();
+    if (this.#runs.size === 0) return;
+    const timer = setInterval(() => {
+      for (const slots of this.#runs) void slots.serveAwaited();
+    }, AWAITED_POLL_MS).unref();
+    this.closing.addEventListener('abort', () => clearInterval(timer));
   }
 
   protected override releaseUnstarted(): void {
     this.#fetcher.releaseBuffer();
-    const timer = setInterval(() => {
-      for (const slots of this.#runs) void slots.serveAwaited();
-    }, AWAITED_POLL_MS);
-    this.closing.addEventListener('abort', () => clearInterval(timer));
   }
 
   async #run(work: Work, settings: RunSettings): Promise<void> {

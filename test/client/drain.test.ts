@@ -189,13 +189,17 @@ onBoth('a drain does not hang', (it) => {
     expect(queue.status()).toMatchObject({ delivered: 3, succeeded: 3 });
   });
 
-  it.for(['parents', 'children'])(
-    'if a handler waits for a task of %s that only this client runs',
-    async (topic, { client, publisher, queue }) => {
+  it.for([
+    ['parents', 'drain'],
+    ['children', 'drain'],
+    ['children', 'startDraining'],
+  ] as const)(
+    'if a handler waits for a task of %s that only this client runs, after %s',
+    async ([topic, begin], { client, publisher, queue }) => {
       const { id } = await publisher.publish('parents', 'parent');
       const handler = async ({ payload }: Task) => {
         if (payload === 'child') return 'from the child';
-        void client.drain({ timeoutMs: HOUR_MS });
+        void client[begin]({ timeoutMs: HOUR_MS });
         return (await publisher.publish(topic, 'child')).result();
       };
       await Promise.all(
