@@ -909,7 +909,7 @@ class Operations(ABC):
         roles: What the key allows: `produce` adds tasks, `consume` works on them, `observe` reads everything, `admin`
             manages topics.
         prefixes: Limits the key to topics whose names begin with one of these. Default: all topics.
-        rate: How many requests each server accepts. Settlements and presence calls have a second limit of this size.
+        rate: How many requests each server accepts. The calls below /v1/leases/ have a second limit of this size.
             `burst` defaults to `per_second`. Default: no limit.
         ttl: How long the key is valid. Default: until it is revoked.
         """
