@@ -156,3 +156,23 @@ test.each([
   // The topic `evicts` has a ready task too.
   expect({ ready: counts.ready - 1, isLagging: queue.status().timerLagMs > 2_000 }).toEqual(expected);
 });
+
+test.each(['checkpoint', 'task', 'active'])(
+  'a server that cannot read the table %s at all is not ready',
+  async (name) => {
+    const { queue, lease, settled, end } = await outage(NO_TOPICS, ({ table }) => table.name === name);
+    await lease({ topics: ['t/*'] }).catch(() => {});
+    expect(await settled(queue.readiness())).toMatchObject({
+      ready: false,
+      reasons: [expect.stringContaining('no quorum')],
+    });
+    end();
+    expect(await settled(queue.readiness())).toMatchObject({ ready: true });
+  },
+);
+
+test('a server stays ready if only some partitions are unreadable', async () => {
+  const { queue, lease, settled } = await outage(NO_TOPICS, inTable('checkpoint'));
+  await expect(lease({ topics: [AFFECTED[0]!] })).rejects.toMatchObject({ code: 'store-unavailable' });
+  expect(await settled(queue.readiness())).toMatchObject({ ready: true });
+});

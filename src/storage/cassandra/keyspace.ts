@@ -14,6 +14,7 @@ import type { Connection } from './wide-column.ts';
 export interface Keyspace extends Connection {
   readonly clock: DatabaseClock;
   readonly reader: TableReader;
+  readonly breaker: ReadBreaker;
   readonly indexes: IndexTables;
   readonly shards: number;
   readonly migration: Migration;
@@ -39,6 +40,7 @@ export async function startKeyspace(
   return {
     ...connection,
     clock,
+    breaker,
     indexes,
     shards,
     reader: new TableReader(connection, reads, breaker),

@@ -9,11 +9,13 @@
 import { KNOBS } from '../../core/knobs.ts';
 import { pause } from '../../core/runtime.ts';
 import { PartitionTimeoutError } from '../store.ts';
-import type { Cells, Connection, RangeQuery, RowsQuery } from './wide-column.ts';
+import type { Cells, Connection, RangeQuery, RowsQuery, WideTable } from './wide-column.ts';
 
 /** A breaker also closes if no read has asked for its partition for this long. */
 const UNUSED_MS = 60_000;
 const PROBE_PAUSE_MS = 100;
+/** A table counts as unreadable if this many partitions fail. Fewer could all lie on the same dead nodes. */
+const PROBED_PARTITIONS = 8;
 
 type Read = () => Promise<readonly Cells[]>;
 
@@ -31,6 +33,8 @@ interface OpenBreaker {
 export class ReadBreaker {
   readonly #connection: Connection;
   readonly #open = new Map<string, OpenBreaker>();
+  /** The tables in which a read has failed since their last `checkTable`. */
+  readonly #suspects = new Set<WideTable>();
 
   constructor(connection: Connection) {
     this.#connection = connection;
@@ -44,11 +48,26 @@ export class ReadBreaker {
     return this.#guard(query, () => this.#connection.database.readRange(query));
   }
 
+  /**
+   * Checks that a table can be read at all, if one of its reads has failed. It reads partitions that do not exist.
+   * @throws the error of such a read, if they all fail
+   */
+  async checkTable(table: WideTable): Promise<void> {
+    if (!this.#suspects.has(table)) return;
+    const probe = (_: unknown, index: number) =>
+      this.#connection.database.read({ table, key: unusedPartitionOf(table, index) });
+    await Promise.any(Array.from({ length: PROBED_PARTITIONS }, probe)).catch(({ errors }: AggregateError) => {
+      throw errors[0];
+    });
+    this.#suspects.delete(table);
+  }
+
   async #guard(query: RowsQuery, read: Read): Promise<readonly Cells[]> {
     if (this.#open.size > 0) this.#refuseIfOpen(partitionsOf(query), read);
     try {
       return await read();
     } catch (error) {
+      this.#suspects.add(query.table);
       const [partition, other] = partitionsOf(query);
       // Opens a breaker only after a single-partition read. With several partitions, it is unknown which one hangs.
       if (error instanceof PartitionTimeoutError && other === undefined) void this.#trip(partition!, error, read);
@@ -78,6 +97,12 @@ export class ReadBreaker {
     this.#open.delete(partition);
   }
 }
+
+/** The key of a partition without rows. No topic's name begins with a star, and no number in a key is so low. */
+const unusedPartitionOf = ({ partition, columns }: WideTable, index: number): Cells =>
+  Object.fromEntries(
+    columns.slice(0, partition.length).map(([name, type]) => [name, type === 'text' ? `*${index}` : -2 - index]),
+  );
 
 /** A name for each partition that a query reads. One column of its key may have a list of values. */
 const partitionsOf = ({ table, key }: RowsQuery): readonly string[] =>

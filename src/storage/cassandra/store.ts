@@ -40,7 +40,7 @@ import { RowBuffer } from './row-buffer.ts';
 import { type Shard, ShardTable } from './shard-table.ts';
 import { TableWriter } from './table-writer.ts';
 import { TokenRangeWalk } from './token-range-walk.ts';
-import { HEAD_COLUMNS, META } from './wide-tables.ts';
+import { ACTIVE, HEAD_COLUMNS, META, wideTableOf } from './wide-tables.ts';
 import { FLUSH_TIMEOUT_MS, maxRetainedBytes, WriteBehind } from './write-behind.ts';
 
 export class CassandraStore implements AuditableStore {
@@ -99,11 +99,12 @@ export class CassandraStore implements AuditableStore {
   };
 
   async ping(): Promise<void> {
-    const { database, clock } = this.#keyspace;
+    const { database, breaker, clock } = this.#keyspace;
     if (this.#commits.fenced !== null) throw this.#commits.fenced;
     await database.read({ table: META, key: { name: 'schema' } });
     // A server that cannot read tasks cannot hand them out, so it is not ready.
     await this.#untilReadable('task');
+    for (const table of [wideTableOf('checkpoint'), wideTableOf('task'), ACTIVE]) await breaker.checkTable(table);
     if (!clock.isSure) {
       const why = 'the server does not know the time of the database, or its clock has jumped';
       throw new StoreUnavailableError(`${this.description}: ${why}`);
