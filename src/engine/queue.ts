@@ -70,7 +70,7 @@ export class EngineQueue extends QueueBase implements Queue {
     super((name, args) =>
       this.#run(async () => copyAnswer(await this.#invoke(name, args.map(copyInput)))).catch(rethrowWithTopic),
     );
-    this.#events = new EventWaits(env, (topic) => (env.isTenantActive?.() ? this.#engine.steps.turn(topic) : null));
+    this.#events = new EventWaits(env, (topic) => this.#engine.steps.turn(topic));
     const warn = throttledWarnings(log, env.monotonic);
     this.#engine = new Engine(store, env, {
       settled: (uid) => this.#events.notify(uid),

@@ -360,8 +360,8 @@ test("Q10: a tenant's slow searches leave room for those of other tenants", asyn
   expect((await new ScopedQueue(server.queue, ['b/']).findTasks({})).tasks).toEqual([]);
 });
 
-test('Q10: beside tenants, each call that an event wakes waits for a step', async () => {
-  const { server, queue } = await started({ isTenantActive: () => true });
+test('Q10: each call that an event wakes waits for a step', async () => {
+  const { server, queue } = await started();
   await queue.enqueue('t', { payload: 1 });
   const tasks = await queue.lease({});
   const watches = times(50, () => queue.watchLeases({ leaseIds: [tasks[0]!.leaseId], waitMs: 10_000 }));

@@ -6,7 +6,7 @@ import { deferred } from '../util/deferred.ts';
 import { addTo, deleteFrom } from '../util/set-index.ts';
 
 /** Delays a woken call. One event can wake thousands, which must not all run in one turn of the event loop (Q10). */
-type Turn = (topic: string) => Promise<void> | null;
+type Turn = (topic: string) => Promise<void>;
 
 export class EventWaits {
   readonly #env: Pick<Environment, 'timer' | 'monotonic'>;
