@@ -151,6 +151,20 @@ def test_tasks_that_never_began_go_back_while_the_loop_is_blocked(
     assert [(task.state, task.attempt) for task in client.tasks(topic).tasks if task.payload] == [("ready", 0)] * 2
 
 
+def test_a_drain_begins_no_task_that_waits_behind_a_blocking_handler(
+    client: Client, server: Server, topic: str
+) -> None:
+    client.publisher().publish_many(NewTask(topic, number) for number in range(3))
+    worker = AsyncClient(server.url)
+
+    async def handle(task: AsyncTask[int]) -> None:
+        worker.start_draining()
+        eventually(lambda: worker._live_workers()[0].leasing.is_stopped)
+
+    asyncio.run(worker.subscriber(topic).run(handle, concurrency=3))
+    assert sorted(task.state for task in client.tasks(topic).tasks) == ["done", "ready", "ready"]
+
+
 def test_a_task_that_an_iterator_could_not_begin_in_time_keeps_its_attempt(
     client: Client, server: Server, topic: str
 ) -> None:

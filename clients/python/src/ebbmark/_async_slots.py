@@ -57,6 +57,7 @@ async def run_in_tasks(worker: Worker, handler: BatchHandler) -> None:
 
 
 async def _run_once(worker: Worker, slot: Slot, handler: BatchHandler) -> None:
+    was_stopped = worker.leasing.is_stopped
     leases = [lease for lease in await awaited(worker.take()) if lease.is_open]
     tasks: list[AsyncTask[Any]] = [AsyncTask(*worker.subscriber._begin(worker.leasing, lease)) for lease in leases]
     if not tasks:
@@ -71,7 +72,9 @@ async def _run_once(worker: Worker, slot: Slot, handler: BatchHandler) -> None:
         nonlocal fatal
         core = worker.leasing.core
         now = core.loop.time()
-        if is_abandoned(tasks) or any(lease.has_waited_too_long(now) or not lease.claim() for lease in leases):
+        # A drain may have begun while other handlers blocked the loop.
+        is_unwanted = is_abandoned(tasks) or (worker.leasing.is_stopped and not was_stopped)
+        if is_unwanted or any(lease.has_waited_too_long(now) or not lease.claim() for lease in leases):
             for lease in leases:
                 core.engine.submit(worker.leasing.release, lease)
             return None
