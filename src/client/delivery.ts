@@ -188,6 +188,7 @@ export class Delivery implements Task, LeaseListener {
   begin(onClosed: (() => void) | null): this {
     this.#begunAt = performance.now();
     this.#onClosed = onClosed;
+    this.#host.leases.renewAfterBlock(this.#begunAt);
     if (this.#host.maxRunMs !== null) this.#lease.limit(this.#host.maxRunMs);
     return this;
   }
@@ -253,6 +254,11 @@ export class Delivery implements Task, LeaseListener {
     if (ms < (this.maxRunMs ?? 0)) return;
     const detail = 'A handler has blocked the event loop, so this task could not begin, and may lose an attempt';
     this.#host.report(new Error(`${detail}. Run handlers that compute with isolated()`), 'attempt', this);
+  }
+
+  /** Releases the task, unless user code has it. */
+  giveBackUnstarted(): void {
+    if (this.#begunAt === null) void this.giveBack();
   }
 
   /** Aborts the signal without settling the task. If the lease is still valid, the task returns when it expires. */

@@ -230,6 +230,12 @@ export class Fetcher {
     }
   }
 
+  /** Releases all tasks that user code has not got yet: the buffer, and the tasks of slots that wait to start. */
+  releaseUnstarted(): void {
+    this.releaseBuffer();
+    for (const delivery of this.#taken) delivery.giveBackUnstarted();
+  }
+
   /** Ends the long poll, and leases no more. If the poll still returns tasks, waiting takers get them. */
   stop(): void {
     this.#stopped.abort();

@@ -36,6 +36,8 @@ const COVERED_LEASES = 10;
  * be wrong, because `standby.ts` has extended the lease meanwhile.
  */
 const WAIT_STEPS = 20;
+/** A timer that fires this late was held up by a blocked event loop. */
+const LATE_MS = 100;
 /** The standby leaves a settlement to the client for at least this long. */
 const SETTLEMENT_MS = 200;
 
@@ -53,6 +55,7 @@ export class LeaseExtender {
   readonly #watcher: LeaseWatcher;
   #timer: NodeJS.Timeout | undefined;
   #firesAt = NEVER;
+  #renewedAt = 0;
 
   constructor(options: ExtenderOptions, backend: Backend, closing: AbortSignal) {
     this.options = options;
@@ -70,6 +73,14 @@ export class LeaseExtender {
     if (this.#kept.delete(lease) && this.#kept.size === 0) this.#arm(NEVER);
   }
 
+  /** Renews all covers if the event loop was blocked just now, so that the standby's limit applies to each block alone. */
+  renewAfterBlock(now: number): void {
+    if (now < Math.max(this.#firesAt, this.#renewedAt) + LATE_MS) return;
+    this.#renewedAt = now;
+    for (const lease of this.#kept) lease.renew();
+    this.options.standby.flush?.();
+  }
+
   #arm(at: number): void {
     clearTimeout(this.#timer);
     this.#firesAt = at;
@@ -78,6 +89,7 @@ export class LeaseExtender {
 
   #onTimer(): void {
     const now = performance.now();
+    this.renewAfterBlock(now);
     for (const lease of this.#kept) if (lease.dueAt <= now) lease.onDue(now);
     let next = NEVER;
     for (const { dueAt } of this.#kept) next = Math.min(next, dueAt);
@@ -111,6 +123,7 @@ export class ActiveLease {
   /** The time-out of the subscriber, counted from the start of the handler. */
   #ownLimit: { readonly ms: number; readonly at: number } | null = null;
   #isKept = false;
+  #isBackedUp = false;
 
   /**
    * @param askedAt when the lease call began. The first extension is timed from `askedAt`, because the lease already
@@ -163,15 +176,17 @@ export class ActiveLease {
   }
 
   /**
-   * Hands the standby a copy of the settlement, if the queue has a time-out for the task. Otherwise finished work would
-   * run again when another handler blocks the event loop beyond that time-out.
+   * Hands the standby a copy of the settlement, if the task has a time-out or has run for long. Otherwise finished work
+   * would run again when the next handler blocks the event loop beyond that time-out, or beyond the task's cover.
    * @param undoMs for how long `cover` can certainly take the settlement back
    */
   backUp(settlement: SettleRequest, undoMs = 0): void {
-    if (this.#maxRunMs === NEVER) return;
-    const leftMs = this.arrivedAt + this.#maxRunMs - performance.now();
+    const ageMs = performance.now() - this.arrivedAt;
+    if (this.#maxRunMs === NEVER && ageMs < this.#extender.options.leaseMs / 10) return;
+    const leftMs = this.#maxRunMs - ageMs;
     const { from, until } = this.#coverOf(NEVER);
     const dueAt = Math.max(Date.now() + undoMs + SETTLEMENT_MS, Math.min(from, Date.now() + leftMs / 2));
+    this.#isBackedUp = true;
     this.#extender.options.standby.set(this.leaseId, { from: dueAt, until }, settlement);
   }
 
@@ -222,8 +237,14 @@ export class ActiveLease {
     this.#listener.timedOut(new AttemptEndedError('timed-out', detail));
   }
 
+  /** Restarts the cover, unless the standby holds a settlement from `backUp`. */
+  renew(): void {
+    if (!this.#isBackedUp) this.cover();
+  }
+
   /** Lets the standby extend the lease. This replaces a settlement from `backUp`. */
   cover(endsAt = this.#ownLimit?.at ?? NEVER): void {
+    this.#isBackedUp = false;
     this.#extender.options.standby.set(this.leaseId, this.#coverOf(endsAt));
   }
 

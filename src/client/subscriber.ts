@@ -229,7 +229,7 @@ export class Subscriber<K extends Task = Task> extends Drainable implements Asyn
   }
 
   protected override releaseUnstarted(): void {
-    this.#fetcher.releaseBuffer();
+    this.#fetcher.releaseUnstarted();
   }
 
   async #run(work: Work, settings: RunSettings): Promise<void> {

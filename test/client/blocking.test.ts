@@ -13,10 +13,12 @@ import { listen } from '../support/listen.ts';
 import { tasksOf } from '../support/queue.ts';
 import { it } from './support/queue.ts';
 
+const IMPORT_CLIENT = `import { Client } from '${new URL('../../dist/client/index.js', import.meta.url)}';`;
+
 /** Each handler blocks until the worker's input ends. */
 const WORKER = `
 import { readFileSync } from 'node:fs';
-import { Client } from '${new URL('../../dist/client/index.js', import.meta.url)}';
+${IMPORT_CLIENT}
 const { url, tls, leaseMs } = JSON.parse(process.argv[1]);
 new Client(url, { tls }).subscriber('t', { leaseMs }).run(async ({ payload }) => {
   await new Promise(setImmediate);
@@ -27,12 +29,20 @@ new Client(url, { tls }).subscriber('t', { leaseMs }).run(async ({ payload }) =>
 /** Each payload says what its handler does. No handler awaits anything. */
 const MIXED_WORKER = `
 import { readFileSync } from 'node:fs';
-import { Client } from '${new URL('../../dist/client/index.js', import.meta.url)}';
+${IMPORT_CLIENT}
 const { url } = JSON.parse(process.argv[1]);
 new Client(url, { onError() {} }).subscriber('t').run(({ payload }) => {
   if (payload === 'blocks') readFileSync(0);
   if (payload === 'fails') throw new Error('no');
   return new Uint8Array([1, 2]);
+}, { concurrency: 3 });`;
+
+/** Each handler blocks for as many milliseconds as its payload says. */
+const SLOW_WORKER = `
+${IMPORT_CLIENT}
+const { url, leaseMs } = JSON.parse(process.argv[1]);
+new Client(url).subscriber('t', { leaseMs }).run(({ payload }) => {
+  Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, payload);
 }, { concurrency: 3 });`;
 
 const block = (ms: number) => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ms);
@@ -121,6 +131,24 @@ it('a task whose answer lay unread during a block goes back, and does not begin'
   void client.subscriber('t').run(() => queue.status().delivered);
   await queue.drained('t');
   expect((await queue.tasks('t', {})).tasks).toMatchObject([{ state: 'done', result: 2 }]);
+});
+
+it('a drain begins no task that waits behind a blocking handler', async ({ client, queue }) => {
+  await queue.enqueue('t', tasksOf(4, { maxAttempts: 1 }));
+  const handler = vi.fn(() => {
+    block(20);
+    void client.drain();
+  });
+  await client.subscriber('t').run(handler, { concurrency: 4 });
+  expect(handler).toHaveBeenCalledOnce();
+  expect(queue.status()).toMatchObject({ succeeded: 1, ready: 3 });
+});
+
+it('blocks that together last for over ten lease times cost no attempt', async () => {
+  const { queue, url } = await serverForTest();
+  await queue.enqueue('t', tasksOf(3, { payload: 5_500, maxAttempts: 1 }));
+  startWorker({ url, leaseMs: 1_000 }, {}, SLOW_WORKER);
+  expect(await finalStates(queue)).toEqual(Array(3).fill('done'));
 });
 
 it('a worker that blocks for ever loses its lease in the end', async () => {
