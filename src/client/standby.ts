@@ -13,6 +13,7 @@ import type { SettleRequest } from '../api/queue.ts';
 import { type Cover, localLeases } from '../core/local-leases.ts';
 import type { Backend } from './backend.ts';
 import { HttpQueue } from './http-queue.ts';
+import type { PlainRoute } from './http-transport.ts';
 
 export interface Standby {
   /** @param settlement a request with one item, to send in place of an extension */
@@ -29,6 +30,7 @@ export interface Standby {
 export const CALL_BYTES = { all: 800_000, item: 2_000, settlement: 64 * 1024 } as const;
 /** The shortest time between two calls with settlements, so that those due at nearly the same time share a call. */
 const LINGER_MS = 25;
+const ROUTE_MS = 1_000;
 
 /**
  * The source of the standby thread. It is a string, because a bundler would miss a separate file. The thread ignores
@@ -82,7 +84,7 @@ parentPort.on('message', ({ port, leaseMs }) => {
     tickBy(next);
   }
   function apply({ changes, route: latest }) {
-    route = latest;
+    route = latest ?? route;
     for (let at = 0; at < changes.length; at += 4) {
       const [leaseId, from, until, body] = changes.slice(at, at + 4);
       if (from === null) covers.delete(leaseId);
@@ -112,6 +114,7 @@ class ThreadStandby implements Standby {
    */
   #changes: (string | number | null)[] = [];
   #port: MessagePort | null = null;
+  #routeDueAt = 0;
   #hasFailed = false;
 
   constructor(queue: HttpQueue, leaseMs: number, closing: AbortSignal, onError: (error: unknown) => void) {
@@ -136,13 +139,20 @@ class ThreadStandby implements Standby {
     try {
       if (this.#closing.aborted || this.#hasFailed || this.#changes.length === 0) return;
       this.#port ??= this.#connect();
-      this.#port.postMessage({ changes: this.#changes, route: this.#queue.settleRoute() });
+      this.#port.postMessage({ changes: this.#changes, route: this.#routeIfDue() });
     } catch (error) {
       this.#hasFailed = true;
       this.#onError(error);
     } finally {
       this.#changes = [];
     }
+  }
+
+  /** Returns the route at most once in `ROUTE_MS`. Its certificates can change, but copying it for each task is slow. */
+  #routeIfDue(): PlainRoute | null {
+    if (performance.now() < this.#routeDueAt) return null;
+    this.#routeDueAt = performance.now() + ROUTE_MS;
+    return this.#queue.settleRoute();
   }
 
   #connect(): MessagePort {
