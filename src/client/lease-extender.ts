@@ -123,7 +123,8 @@ export class ActiveLease {
   /** The time-out of the subscriber, counted from the start of the handler. */
   #ownLimit: { readonly ms: number; readonly at: number } | null = null;
   #isKept = false;
-  #isBackedUp = false;
+  /** What the standby does for this lease. `nothing` is final. */
+  #standbyTask: 'extend' | 'settle' | 'nothing' = 'extend';
 
   /**
    * @param askedAt when the lease call began. The first extension is timed from `askedAt`, because the lease already
@@ -182,11 +183,12 @@ export class ActiveLease {
    */
   backUp(settlement: SettleRequest, undoMs = 0): void {
     const ageMs = performance.now() - this.arrivedAt;
+    if (this.#standbyTask === 'nothing') return;
     if (this.#maxRunMs === NEVER && ageMs < this.#extender.options.leaseMs / 10) return;
     const leftMs = this.#maxRunMs - ageMs;
     const { from, until } = this.#coverOf(NEVER);
     const dueAt = Math.max(Date.now() + undoMs + SETTLEMENT_MS, Math.min(from, Date.now() + leftMs / 2));
-    this.#isBackedUp = true;
+    this.#standbyTask = 'settle';
     this.#extender.options.standby.set(this.leaseId, { from: dueAt, until }, settlement);
   }
 
@@ -195,6 +197,7 @@ export class ActiveLease {
    * settlement is sent. If the event loop blocks in between, the standby must keep the lease alive.
    */
   uncover(): void {
+    this.#standbyTask = 'nothing';
     this.#extender.options.standby.delete(this.leaseId);
   }
 
@@ -239,12 +242,12 @@ export class ActiveLease {
 
   /** Restarts the cover, unless the standby holds a settlement from `backUp`. */
   renew(): void {
-    if (!this.#isBackedUp) this.cover();
+    if (this.#standbyTask === 'extend') this.cover();
   }
 
   /** Lets the standby extend the lease. This replaces a settlement from `backUp`. */
   cover(endsAt = this.#ownLimit?.at ?? NEVER): void {
-    this.#isBackedUp = false;
+    this.#standbyTask = 'extend';
     this.#extender.options.standby.set(this.leaseId, this.#coverOf(endsAt));
   }
 

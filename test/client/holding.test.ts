@@ -1,4 +1,5 @@
 /** The client keeps the order of publishes, and holds tasks exactly as long as it needs them. */
+import { once } from 'node:events';
 import { setImmediate } from 'node:timers/promises';
 import { expect, it, onTestFinished, vi } from 'vitest';
 import { UnrecoverableError } from '../../src/client/errors.ts';
@@ -132,6 +133,15 @@ it("the standby counts the subscriber's time-out from the start of the handler",
   expect(covered()).toHaveLength(1);
   await tasks.next();
   expect(covered()).toHaveLength(0);
+});
+
+it('the standby keeps nothing of a task that is settled after its attempt has ended', async () => {
+  const { client, queue } = await startWorld();
+  await queue.enqueue('ended', { payload: 1, maxRunMs: 60_000 });
+  const { value: task } = await client.subscriber('ended')[Symbol.asyncIterator]().next();
+  await Promise.all([once(task.signal, 'abort'), queue.cancel('ended', task.id)]);
+  await expect(task.success()).rejects.toMatchObject({ code: 'lease-lost' });
+  expect([...localLeases.keys()].filter((id) => id.endsWith('.ended'))).toEqual([]);
 });
 
 it('a worker takes no further task while large results wait for a connection', async () => {
