@@ -441,8 +441,7 @@ export class Engine {
    * leases fill it, or while commits fail: evicting a topic with a due timer needs a commit.
    * @throws StoreUnavailableError
    */
-  #checkRoomForTopics({ requests }: CacheMiss): void {
-    const loads = requests.filter((request) => 'topic' in request);
+  #checkRoomForTopics({ topicRequests: loads }: CacheMiss): void {
     const [load] = loads;
     if (load === undefined) return;
     if (this.memory.isOverfullOfLeases(load.maySkip)) {

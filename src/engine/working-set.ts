@@ -70,9 +70,8 @@ export class WorkingSet {
   }
 
   /** @throws QueueError `busy` */
-  #countBrokenPin({ requests }: CacheMiss): void {
-    const topics = requests.filter((request) => 'topic' in request).length;
-    const kind = topics > 1 ? 'severalTopics' : 'otherwise';
+  #countBrokenPin({ topicRequests }: CacheMiss): void {
+    const kind = topicRequests.length > 1 ? 'severalTopics' : 'otherwise';
     if (++this.#brokenPins[kind] > MAX_BROKEN_PINS[kind]) throw new QueueError('busy', DOES_NOT_FIT);
   }
 

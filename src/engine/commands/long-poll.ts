@@ -220,7 +220,7 @@ class LongPoll {
  * lack 1,000 topics each, and their loads would all run in one turn of the event loop (Q10).
  */
 const turnToLoad = ({ steps }: Engine, miss: CacheMiss): Promise<void> | null =>
-  miss.requests.filter((request) => 'topic' in request).length > 1 ? steps.turn(miss.topic) : null;
+  miss.topicRequests.length > 1 ? steps.turn(miss.topic) : null;
 
 const hasSeveralTopics = ({ names, prefixes }: CheckedLease): boolean => prefixes.length > 0 || names?.length !== 1;
 

@@ -55,6 +55,11 @@ export class CacheMiss {
   get topic(): string {
     return topicOf(this.requests);
   }
+
+  /** The requests for topics that are not resident. */
+  get topicRequests(): readonly TopicRequest[] {
+    return this.requests.filter((request) => 'topic' in request);
+  }
 }
 
 /** The first topic whose rows these requests ask for. Empty: the rows belong to no topic. */
