@@ -9,6 +9,7 @@
 import { timetableOf } from '../api/cron.ts';
 import { FALLBACK_SETTINGS, parseSettings } from '../core/settings.ts';
 import { PREFIXES_VERSION } from '../engine/state/prefix-slots.ts';
+import { changed } from '../engine/state/task-row.ts';
 import { type AuditableStore, scanPages, scanRows } from '../storage/auditable-store.ts';
 import { assertNotCopying, readSeal } from '../storage/seal.ts';
 import { type Change, pagesOf } from '../storage/store.ts';
@@ -65,7 +66,7 @@ async function checkSchedule(audit: Audit, before: Rows['schedule']): Promise<vo
   const nextAt = before.paused ? null : timetableOf(pattern, timeZone).next(before.firedUpTo);
   if (nextAt === null || (before.nextAt !== null && before.nextAt <= nextAt)) return;
   audit.report('late-schedule', { topic, key: name }, `its timer is ${before.nextAt}, not ${nextAt}`, null);
-  await audit.repair({ table: 'schedule', before, after: { ...before, version: before.version + 1, nextAt } });
+  await audit.repair({ table: 'schedule', before, after: changed(before, { nextAt }) });
 }
 
 /**
@@ -84,7 +85,7 @@ async function checkSettings<T extends 'topic' | 'prefix'>(
   await audit.repair({ table, before, after } as Change);
   // The version of the row `PREFIXES_VERSION` counts all changes of prefixes, so a repair of a prefix increments it.
   const [count] = table === 'prefix' ? await audit.store.read('prefix', [PREFIXES_VERSION]) : [];
-  if (count) await audit.repair({ table: 'prefix', before: count, after: { ...count, version: count.version + 1 } });
+  if (count) await audit.repair({ table: 'prefix', before: count, after: changed(count, {}) });
 }
 
 /** Checks the sums of prefixes against the checkpoints. Skips the check while any checkpoint is wrong. */
