@@ -126,7 +126,7 @@ def test_a_task_that_waits_behind_blocking_handlers_goes_back_before_its_time_ou
     run(server, body)
 
 
-@pytest.mark.parametrize("limit", [{"max_run": 0.5}, {"lease_time": 1}])
+@pytest.mark.parametrize("limit", [{"max_run": 4}, {"lease_time": 2}])
 def test_tasks_that_never_began_go_back_while_the_loop_is_blocked(
     client: Client, server: Server, topic: str, limit: dict[str, Any]
 ) -> None:
@@ -171,7 +171,7 @@ def test_a_task_that_an_iterator_could_not_begin_in_time_keeps_its_attempt(
     async def body(worker: AsyncClient) -> None:
         taking = asyncio.create_task(worker.subscriber(topic).next_task())
         await asyncio.sleep(0)
-        client.publisher().publish(topic, 1, max_run=0.5, max_attempts=1)
+        client.publisher().publish(topic, 1, max_run=4, max_attempts=1)
         eventually(lambda: client.topic(topic).counts.leased == 1)
         eventually(lambda: client.topic(topic).counts.ready == 1)
         await (await taking).success()
