@@ -4,7 +4,7 @@ import { LRUCache } from 'lru-cache';
 import { SCHEDULE_PATTERN_CHARACTERS } from '../core/bounds.ts';
 import { invalid } from '../core/errors.ts';
 import type { Timetable } from '../core/schedule.ts';
-import { checkTimeZone, inTimeZone } from './time-zones.ts';
+import { checkTimeZone, inTimeZone, onceInTimeZone } from './time-zones.ts';
 
 /** How far to search for a firing. Any date, even February 29, recurs on the same weekday within 40 years. */
 const HORIZON_YEARS = 40;
@@ -49,10 +49,9 @@ function parse(pattern: unknown, timezone: string): Timetable {
   }
   // Refuses a date, which the library would accept as a one-time pattern.
   if (local.getOnce() !== null) throw notAPattern(pattern, 'it is a date');
-  // Only a pattern with a fixed time uses the library's time zone support. Other patterns use `inTimeZone`, because the
-  // library is too slow: for `* * * * * *`, it needed 190 ms to cross a daylight saving gap.
+  // Avoids the library's time zone support, which tries each second of a skipped or repeated hour. That took 335 ms.
   const timetable = new CronPattern(pattern, undefined, OPTIONS).isFixedTime
-    ? timetableFrom(new Cron(pattern, { ...OPTIONS, timezone }))
+    ? onceInTimeZone(timetableFrom(local), timezone)
     : inTimeZone(timetableFrom(local), timezone, HORIZON_MS);
   if (hasMatchingDay(pattern) && timetable.next(Date.now()) !== null) return cachingNext(timetable);
   throw notAPattern(pattern, `there is no such day within ${HORIZON_YEARS} years`);

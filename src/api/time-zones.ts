@@ -57,10 +57,40 @@ export function inTimeZone(local: Timetable, timeZone: string, horizonMs: number
   };
 
   return {
-    next: (after) => search((Math.floor(after / SECOND_MS) + 1) * SECOND_MS, 1),
-    previous: (before) => search((Math.ceil(before / SECOND_MS) - 1) * SECOND_MS, -1),
+    next: (after) => search(secondAfter(after), 1),
+    previous: (before) => search(secondBefore(before), -1),
   };
 }
+
+/**
+ * Like `inTimeZone`, but each time fires once: when the wall clock first reaches or passes it. So a skipped time fires
+ * right after the gap, and a repeated time only the first time.
+ */
+export function onceInTimeZone(local: Timetable, timeZone: string): Timetable {
+  const format = formats.get(timeZone)!;
+
+  /** The latest wall-clock time up to a moment. In a repeated hour, that is the end of the hour. */
+  const latestAt = (at: number): number => {
+    const [earlier, offset] = [offsetAt(format, at - DAY_MS), offsetAt(format, at)];
+    if (earlier <= offset) return at + offset;
+    return Math.max(at + offset, offsetChange(format, at - DAY_MS, at) - SECOND_MS + earlier);
+  };
+
+  const firstReaching = (time: number | null): number | null => {
+    if (time === null) return null;
+    const [earlier, later] = [offsetAt(format, time - DAY_MS), offsetAt(format, time + DAY_MS)];
+    const offset = [earlier, later].find((one) => offsetAt(format, time - one) === one);
+    return offset === undefined ? offsetChange(format, time - later, time - earlier) : time - offset;
+  };
+
+  return {
+    next: (after) => firstReaching(local.next(latestAt(secondAfter(after) - SECOND_MS))),
+    previous: (before) => firstReaching(local.previous(latestAt(secondBefore(before)) + SECOND_MS)),
+  };
+}
+
+const secondAfter = (at: number): number => (Math.floor(at / SECOND_MS) + 1) * SECOND_MS;
+const secondBefore = (at: number): number => (Math.ceil(at / SECOND_MS) - 1) * SECOND_MS;
 
 /** The UTC offset of a zone at a time, in milliseconds. */
 function offsetAt(format: Intl.DateTimeFormat, at: number): number {

@@ -26,6 +26,10 @@ it.each([
     '7 */30 2 * * SUN',
     '*/30 2 * 3,4,10,11 0#L',
     '0 */5 1 * *',
+    '30 2 * * *',
+    '0,30 1-3 * * *',
+    '15 2 * * SUN',
+    '0 0 1 1 *',
   ]) {
     const library = new Cron(pattern, { timezone, mode: '5-or-6-parts', fixedTimeRule: 'no-wildcard', paused: true });
     const { next, previous } = timetableOf(pattern, timezone);
@@ -42,6 +46,12 @@ it('crosses a daylight saving gap in one step (Q10)', () => {
   const gap = Date.parse('2027-03-28T01:00Z');
   const { next, previous } = timetableOf('* * * * * *', 'Europe/Berlin');
   for (let ms = 1; ms <= 1_000; ms++) expect([next(gap - ms), previous(gap)]).toEqual([gap, gap - 1_000]);
+});
+
+it('crosses a repeated hour in one step, also with a fixed time for each second (Q10)', () => {
+  const [repeated, after] = [Date.parse('2027-10-31T01:00Z'), Date.parse('2027-10-31T02:00Z')];
+  const { next, previous } = timetableOf('0-59 0-59 0-23 * * *', 'Europe/Berlin');
+  for (let ms = 1_000; ms > 0; ms--) expect([next(repeated - ms), previous(after)]).toEqual([after, repeated - 1_000]);
 });
 
 it('a cached timetable does not make a time zone with a field of the pattern valid', () => {
