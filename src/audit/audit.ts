@@ -16,7 +16,7 @@ import { type Change, pagesOf } from '../storage/store.ts';
 import { DELAYED_TIER, type Rows } from '../storage/tables.ts';
 import { Audit, type AuditOptions } from './context.ts';
 import { checkCheckpointExists, checkDelayed, checkIndex, checkLog } from './logs.ts';
-import { checkMessages } from './messages.ts';
+import { checkMessages, deleteFreedIds } from './messages.ts';
 import { wrongSums } from './prefix-sums.ts';
 import type { AuditReport } from './report.ts';
 import { logPages } from './segments.ts';
@@ -40,19 +40,21 @@ export async function auditStore(store: AuditableStore, options: AuditOptions = 
     );
   }
   await checkSums(audit);
+  let deletedIds = 0;
   for await (const page of scanPages(store, 'message')) {
     await checkMessages(
       audit,
       page.filter(({ settledAt }) => settledAt === null),
     );
+    if (options.repair) deletedIds += await deleteFreedIds(audit, page);
     audit.messages += page.length;
     audit.showProgress();
   }
   for await (const row of scanRows(store, 'topic')) await checkSettings(audit, 'topic', row.topic, row);
   for await (const row of scanRows(store, 'prefix')) await checkSettings(audit, 'prefix', row.prefix, row);
   for await (const page of pagesOf(store, 'schedule')) for (const row of page) await checkSchedule(audit, row);
-  const { description } = store;
-  return { store: description, entries: audit.entries, messages: audit.messages, ...audit.findings.report() };
+  const { entries, messages, findings } = audit;
+  return { store: store.description, entries, messages, deletedIds, ...findings.report() };
 }
 
 async function checkSchedule(audit: Audit, before: Rows['schedule']): Promise<void> {

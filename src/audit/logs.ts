@@ -1,6 +1,6 @@
 /** Checks the checkpoint of each log against the tasks of that log. */
 
-import { entryFault, laneOf } from '../engine/parking/index-entries.ts';
+import { entryFault, laneOf, waitingDueAt } from '../engine/parking/index-entries.ts';
 import { nextTick } from '../engine/scheduling/scheduler.ts';
 import { trackSize } from '../engine/state/checkpoints.ts';
 import { areCursorsInOrder } from '../engine/state/invariants.ts';
@@ -30,6 +30,8 @@ type Tally = {
   readonly unsettled: number | null;
   /** The id of the first open task that the checkpoint's `openRanges` omit. Null: there is none. */
   readonly uncovered: number | null;
+  /** When the first open task needs the lease reaper. Null: none does. */
+  readonly openDueAt: number | null;
   readonly gap: Gap | null;
 };
 
@@ -58,7 +60,7 @@ export async function checkLog(audit: Audit, stored: StoredLog): Promise<void> {
   // Checks `openRanges` only if no fault was found so far. A wrong cursor would otherwise be reported twice.
   if (faults.length === 0 && tally.uncovered !== null)
     faults.push(['wrong-ranges', `task ${tally.uncovered} is open, but outside the ranges ${log.openRanges}`]);
-  faults.push(...markFaults(log), ...countFaults(log, tally.counts));
+  faults.push(...markFaults(log), ...countFaults(log, tally.counts), ...timerFaults(audit, log, tally.openDueAt));
   const cursors = cursorsOf(log, tally);
   // Treats all ids below the first stored row as trimmed if the checkpoint is outdated. The trimmer may have deleted
   // those rows after the checkpoint was written, so they must not be reported as lost.
@@ -114,7 +116,12 @@ export async function checkDelayed(audit: Audit, log: CheckpointRow): Promise<vo
     if (page.length < limit) break;
     from = delayedAfter(page.at(-1)!);
   }
-  const faults = [...orderFaults(log), ...markFaults(log), ...countFaults(log, tally)];
+  const faults = [
+    ...orderFaults(log),
+    ...markFaults(log),
+    ...countFaults(log, tally),
+    ...timerFaults(audit, log, null),
+  ];
   await write(audit, log, faults.length === 0 ? {} : { ...tally, ...NO_CURSORS }, faults);
 }
 
@@ -139,6 +146,7 @@ async function count(audit: Audit, stored: StoredLog): Promise<Tally> {
   let untouched: number | null = null;
   let unsettled: number | null = null;
   let uncovered: number | null = null;
+  let openDueAt: number | null = null;
   const ranges = openRangesOf(log);
   const gaps = new GapFinder(log, audit.store.segmentSize);
   for await (const page of taskPages(audit.store, stored)) {
@@ -160,12 +168,14 @@ async function count(audit: Audit, stored: StoredLog): Promise<Tally> {
         tally.bytes += taskBytes(row);
         if (row.dueAt === null) tally.readySince = Math.min(tally.readySince ?? row.changedAt, row.changedAt);
       }
-      const due = isUntouched(row) ? dueTime(row) : null;
-      if (due !== null) tally.wakeAt = Math.min(tally.wakeAt ?? due, due);
+      const due = dueTime(row);
+      if (due === null) continue;
+      if (isUntouched(row)) tally.wakeAt = Math.min(tally.wakeAt ?? due, due);
+      else openDueAt = Math.min(openDueAt ?? due, due);
     }
     for (const { dueAt } of await purgedAmong(audit, rows)) tally[dueAt === null ? 'purgedReady' : 'purgedDelayed']++;
   }
-  return { counts: tally, first, end: gaps.end, untouched, front, unsettled, uncovered, gap: gaps.finish() };
+  return { counts: tally, first, end: gaps.end, untouched, front, unsettled, uncovered, openDueAt, gap: gaps.finish() };
 }
 
 async function write(
@@ -218,6 +228,13 @@ function countFaults(log: CheckpointRow, found: Counts): readonly [Rule, string]
   return isLate
     ? [...faults, ['late-timer', `a task is due at ${found.wakeAt}, but the timer is at ${log.wakeAt}`]]
     : faults;
+}
+
+/** Checks that a log's entry in the timer index is not after its first due task. `entryFault` reports a missing entry. */
+function timerFaults({ store }: Audit, log: CheckpointRow, openDueAt: number | null): readonly [Rule, string][] {
+  const dueAt = Math.min(waitingDueAt(log), openDueAt ?? Number.POSITIVE_INFINITY);
+  const isLate = log.timerAt !== null && log.timerAt > nextTick(Math.max(dueAt, store.now()) + 1);
+  return isLate ? [['late-timer', `a task is due at ${dueAt}, but the timer index has ${log.timerAt}`]] : [];
 }
 
 const markFaults = ({ trimMarks, completionCursor }: CheckpointRow): readonly [Rule, string][] =>

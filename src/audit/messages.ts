@@ -5,10 +5,13 @@
  * repair drops a row as a duplicate only after it has read a second row of the same task.
  */
 import { DEAD_TIER } from '../core/bounds.ts';
+import { groupBy } from '../core/group-by.ts';
 import { messageIdKey, uidKey } from '../core/message-keys.ts';
+import { isFiringId } from '../core/schedule.ts';
 import { type AnyTask, parsePlace, placeOf } from '../engine/state/task-id.ts';
 import { changed, isPurged, isSettled } from '../engine/state/task-row.ts';
 import { isDelayed, isHeld, isPastRetention } from '../engine/state/transitions.ts';
+import type { Change } from '../storage/store.ts';
 import {
   DELAYED_TIER,
   type DelayedRow,
@@ -16,6 +19,7 @@ import {
   type KeyOf,
   type MessageRow,
   type TaskRow,
+  type TopicRow,
 } from '../storage/tables.ts';
 import type { Audit } from './context.ts';
 
@@ -142,7 +146,9 @@ async function repoint(audit: Audit, task: AnyTask, { byUid, byId }: Pointers): 
 
 async function point(audit: Audit, key: string, before: MessageRow | null, task: AnyTask): Promise<void> {
   if (pointsTo(before, task)) return;
-  const generation = (await generationOf(audit, task)) ?? before?.generation ?? 0;
+  const [topicRow = null] = await audit.store.read('topic', [{ topic: task.topic }]);
+  const isVoid = topicRow !== null && task.era < topicRow.era;
+  const generation = isVoid ? (before?.generation ?? 0) : await generationOf(audit, task.topic, topicRow);
   const hold = isHeld(task) ? before : null;
   const after = {
     ...{ topic: task.topic, key, uid: task.uid, place: placeOf(task), version: (before?.version ?? 0) + 1 },
@@ -152,10 +158,8 @@ async function point(audit: Audit, key: string, before: MessageRow | null, task:
   await audit.repair({ table: 'message', before, after });
 }
 
-/** The generation of a task's topic (`Topic.generation`). Null: the topic was purged after the task's enqueue. */
-async function generationOf(audit: Audit, { topic, era }: AnyTask): Promise<number | null> {
-  const [row] = await audit.store.read('topic', [{ topic }]);
-  if (row && era < row.era) return null;
+/** Computes `Topic.generation` from the store. */
+async function generationOf(audit: Audit, topic: string, row: TopicRow | null): Promise<number> {
   const prefixes = (await audit.purgedPrefixes()).filter(({ prefix }) => topic.startsWith(prefix.slice(0, -1)));
   return prefixes.reduce((sum, { generation }) => sum + generation, row?.generation ?? 0);
 }
@@ -187,6 +191,31 @@ export async function checkMessages(audit: Audit, rows: readonly MessageRow[]): 
     (row) => sizes.get(nameOf(logOf(row))) ?? 0,
     (row) => checkMessage(audit, row),
   );
+}
+
+/**
+ * Deletes the message ids that a purge has freed, and that would never expire. A purge frees ids without a write to
+ * their rows, so with `dedupWindowMs: null` they keep their space.
+ * @returns the number of deleted rows
+ */
+export async function deleteFreedIds(audit: Audit, rows: readonly MessageRow[]): Promise<number> {
+  const { store } = audit;
+  const permanent = rows.filter(
+    ({ key, settledAt, keepUntil, heldBy }) =>
+      settledAt !== null && keepUntil === null && heldBy === null && !isFiringId(key.slice(1)),
+  );
+  const deletions: Change[] = [];
+  for (const [topic, ofTopic] of groupBy(permanent, (row) => row.topic)) {
+    const [topicRow = null] = await store.read('topic', [{ topic }]);
+    const generation = await generationOf(audit, topic, topicRow);
+    // Keeps the row of a task that still exists, because callers find the task through it.
+    for (const before of ofTopic) {
+      if (before.generation < generation && (await taskAt(audit, before)) === null)
+        deletions.push({ table: 'message', before, after: null });
+    }
+  }
+  if (deletions.length > 0) await store.commit(deletions, []);
+  return deletions.length;
 }
 
 /** Checks that an unsettled `message` row points to a task that exists and has not ended. */

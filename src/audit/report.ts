@@ -1,10 +1,7 @@
 /** The report of an audit. */
 
-/**
- * The kind of a rule. `lost`: a server would not find some data. `disorder`: the data is inconsistent. `left over`: the
- * data only wastes space.
- */
-export type RuleGroup = 'lost' | 'disorder' | 'left over';
+/** The kind of a rule. `lost`: a server would not find some data. `disorder`: the data is inconsistent. */
+export type RuleGroup = 'lost' | 'disorder';
 
 /** The audit's rules by name. Each has its group, and a description of a violation. */
 export type Rules = Readonly<Record<string, readonly [group: RuleGroup, about: string]>>;
@@ -42,6 +39,8 @@ export interface AuditReport {
   /** The number of task rows read, in any state. `messages` is the number of message rows read. */
   readonly entries: number;
   readonly messages: number;
+  /** The number of message ids that a purge had freed, and a repair has deleted. They are no faults. */
+  readonly deletedIds: number;
   /** The violated rules, in the order of their definition. */
   readonly rules: readonly RuleReport[];
   readonly found: number;

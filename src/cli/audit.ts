@@ -35,9 +35,10 @@ function refuse(error: unknown, address: StoreAddress): never {
 }
 
 function reportText(report: AuditReport, repair: boolean): string {
-  const { store, entries, messages, rules, found, repaired } = report;
+  const { store, entries, messages, deletedIds, rules, found, repaired } = report;
   const read = `${counted(entries, 'task row')} and ${counted(messages, 'message id')}`;
-  if (found === 0) return `${store}: no problems in ${read}.`;
+  const deleted = deletedIds === 0 ? '' : `\nDeleted ${counted(deletedIds, 'message id')} that a purge had freed.`;
+  if (found === 0) return `${store}: no problems in ${read}.${deleted}`;
   const heads = ['problem', 'kind', 'found', ...(repair ? ['repaired'] : []), 'meaning'];
   const rows = rules.map((rule) => [rule.rule, rule.group, rule.found, ...(repair ? [rule.repaired] : []), rule.about]);
   const examples = rules.map((rule) => {
@@ -46,7 +47,7 @@ function reportText(report: AuditReport, repair: boolean): string {
     return [`${rule.rule}:`, ...lines, ...(more > 0 ? [`  … and ${count(more)} more (--limit N)`] : [])].join('\n');
   });
   const sum = repair ? `${count(found)} found, ${count(repaired)} repaired` : `${count(found)} found`;
-  const hint = repair ? '' : '\nTo repair what can be repaired, add --repair.';
+  const hint = repair ? deleted : '\nTo repair what can be repaired, add --repair.';
   return [`${store}: ${sum} in ${read}.${hint}`, columns(heads, rows), ...examples].join('\n\n');
 }
 

@@ -60,7 +60,7 @@ export async function restore(file: string, options: FileFlags, env: Environment
       assertNotCopying(`sqlite:${file}`, seal);
       // Audits and repairs the copy before installing it.
       const report = await auditAt({ store: `sqlite:${staged.path}` }, { repair: true });
-      const left = report.rules.filter(({ group, found, repaired }) => group !== 'left over' && repaired < found);
+      const left = report.rules.filter(({ found, repaired }) => repaired < found);
       if (left.length > 0 && options.force !== true) throw new CommandError(refusal(file, left));
       const replaced = staged.install();
       const { entries, messages, found, repaired } = report;

@@ -75,6 +75,13 @@ test.each([
   ['a chunk', 'DELETE FROM piece WHERE number = 1', { 'missing-content': [1, 0] }, { 'missing-content': [1, 0] }],
   ['a lane', 'UPDATE checkpoint SET lane = 12 WHERE tier = 5', { 'unlisted-log': [1, 1] }, {}],
   ['a timer', 'UPDATE checkpoint SET timer_at = NULL WHERE tier = 11', { 'unlisted-log': [1, 1] }, {}],
+  ['a late timer', 'UPDATE checkpoint SET timer_at = timer_at + 1000 WHERE tier = 11', { 'late-timer': [1, 1] }, {}],
+  [
+    'the timer of a lease',
+    'UPDATE checkpoint SET timer_at = timer_at * 2 WHERE tier = 5',
+    { 'late-timer': [1, 1] },
+    {},
+  ],
   ['the sums of a prefix', 'UPDATE prefix_count SET ready = 0', { 'wrong-sum': [1, 1] }, {}],
   ['the row of a prefix', 'DELETE FROM prefix_count', { 'wrong-sum': [1, 1] }, {}],
   [
@@ -140,6 +147,35 @@ test('a task whose message id went to another task is not reported when that id 
   await queue.stop();
   new Database(path).exec("DELETE FROM message WHERE key = 'mm'").close();
   expect(await found(path)).toEqual({});
+});
+
+test('a repair deletes the permanent message ids that a purge has freed, and no others', async () => {
+  const path = tempFile();
+  const start = () => EngineQueue.start(opened(path), { ...systemEnvironment(), soon: setImmediate }, silentLogger);
+  let queue = await start();
+  const complete = async (topic: string, messageId: string): Promise<string> => {
+    await queue.enqueue(topic, { payload: 1, messageId });
+    const [task] = await queue.lease({ topics: [topic] });
+    await queue.settle({ ack: [{ leaseId: task!.leaseId }] });
+    return task!.id;
+  };
+  await queue.configure('*', { dedupWindowMs: null });
+  for (const topic of ['crawl/a', 'own', 'other']) await complete(topic, 'old');
+  const readable = await complete('crawl/kept', 'old');
+  await queue.purge('crawl/*', { forget: true });
+  await queue.purge('own', { forget: true });
+  await complete('crawl/a', 'new');
+  await queue.stop();
+  new Database(path).exec("DELETE FROM task WHERE topic != 'crawl/kept'").close();
+
+  const store = opened(path);
+  expect((await auditStore(store)).deletedIds).toBe(0);
+  expect((await auditStore(store, { repair: true })).deletedIds).toBe(2);
+  const left = (await store.scan('message', null, 10)).map(({ topic, key }) => `${topic} ${key}`);
+  await store.close();
+  expect(left).toEqual(['crawl/a mnew', 'crawl/kept mold', 'other mold']);
+  queue = await start();
+  expect((await queue.task('crawl/kept', readable).finally(() => queue.stop())).state).toBe('done');
 });
 
 test.each([
