@@ -131,6 +131,19 @@ test.each([{}, { maxRunMs: 5_000 }])('a lease counts the attempts that ended wit
   expect(await leaseOne(queue)).toMatchObject({ attempt: 5, lapses: 2 });
 });
 
+test('the default attempts outlast an hour of crashes, but a first lapse has no back-off', async () => {
+  const { queue, env } = await testQueue();
+  await queue.configure('slow', { backoffMs: HOUR_MS });
+  await queue.enqueue('slow', { payload: 1 });
+  await leaseOne(queue);
+  await env.advance(31_000);
+  await queue.settle({ ack: leasesOf([await leaseOne(queue)]) });
+
+  await queue.enqueue('t', { payload: 1 });
+  for (const end = env.now() + HOUR_MS; env.now() < end; await env.advance(31_000)) await leaseOne(queue);
+  expect((await queue.topic('t')).counts.dead).toBe(0);
+});
+
 test('each attempt keeps its error, within bounds', async ({ queue }) => {
   const { id } = await queue.enqueue('t', { payload: 1, maxAttempts: 2 });
   const cause = { name: 'Error', code: 'ECONNREFUSED', message: 'refused' };

@@ -4,7 +4,7 @@
  * dead letter.
  */
 
-import { type Ending, parseHistory, UNREPORTED, withAttempt } from '../../core/attempt-history.ts';
+import { type Ending, lapsesOf, parseHistory, UNREPORTED, withAttempt } from '../../core/attempt-history.ts';
 import { backoffMs } from '../../core/backoff.ts';
 import { ORDERED_LEASE_TASKS, TIERS } from '../../core/bounds.ts';
 import { KNOBS } from '../../core/knobs.ts';
@@ -24,6 +24,8 @@ import { cancelPurged, deadLetter, move, tierIn } from '../state/transitions.ts'
  */
 const ORDERED_RETRIES = TIERS * ORDERED_LEASE_TASKS;
 
+const LAPSE_REASON = 'lease ran out';
+
 interface Failure extends Ending {
   /** The worker has reported the failure itself. */
   readonly byWorker: boolean;
@@ -40,18 +42,20 @@ interface Failure extends Ending {
  * task is still leased, because the worker may not have started this one yet.
  */
 export function lapse(engine: Engine, topic: Topic, row: TaskRow, now: number): void {
-  const reason = 'lease ran out';
   const isEarlier = (other: Lease): boolean => (byOrder(other, row) || other.id - row.id) < 0;
   if (topic.settings.ordered && row.era >= topic.era && leasesInOrder(engine, topic).some(isEarlier))
-    requeue(engine, row, { ...released(row, reason, now), leaseId: null }, null, now);
-  else
-    fail(
-      engine,
-      topic,
-      row,
-      timeOutOf(engine, topic, row) ?? { outcome: 'lapsed', reason, waitMs: 0, byWorker: false },
-      now,
-    );
+    requeue(engine, row, { ...released(row, LAPSE_REASON, now), leaseId: null }, null, now);
+  else fail(engine, topic, row, timeOutOf(engine, topic, row) ?? lapseOf(engine, topic, row, now), now);
+}
+
+/**
+ * Returns a `lapsed` failure. After its first lapse, a task is ready at once (Q5). Later lapses have the usual
+ * back-off, less the time of the lease. Otherwise an outage that crashes workers would use up all attempts in minutes.
+ */
+function lapseOf({ env }: Engine, { settings }: Topic, row: TaskRow, now: number): Failure {
+  const backoff = lapsesOf(row.history) === 0 ? 0 : backoffMs(row.attempt, settings, env.random());
+  const leasedMs = Math.max(0, now - row.leasedAt!);
+  return { outcome: 'lapsed', reason: LAPSE_REASON, waitMs: Math.max(0, backoff - leasedMs), byWorker: false };
 }
 
 /** Returns a `timed-out` failure if the lease has reached `maxRunMs`, and otherwise null. */
