@@ -80,8 +80,11 @@ function checkText(value: unknown, path: string, length: number): string {
 export function describeFailure(thrown: unknown): { readonly reason: string; readonly error?: AttemptError } {
   const message = read(thrown, 'message');
   const stack = read(thrown, 'stack');
-  if (typeof message !== 'string' || typeof stack !== 'string')
-    return { reason: cut(textOfError(thrown), REASON_BYTES) };
+  if (typeof message !== 'string' || typeof stack !== 'string') {
+    const reason = cut(textOfError(thrown), REASON_BYTES);
+    // Some libraries throw plain objects, such as `{ code, message }`.
+    return typeof message === 'string' ? { reason, error: checkAttemptError(kindOf(thrown), '/error') } : { reason };
+  }
   const causes = causesOf(thrown).map((cause) => ({ ...kindOf(cause), message: messageOf(cause) }));
   // Drops the message that V8 puts above the frames. A long message would use up the stack's size limit.
   const frames = stack.slice(Math.max(0, stack.search(/^ {4}at /m)));

@@ -42,6 +42,11 @@ test('an error of another realm is an error', () => {
   });
 });
 
+test('a plain object with a message keeps its name and code', () => {
+  const { error } = describeFailure({ name: 'PostgrestError', code: '23505', message: 'duplicate key' });
+  expect(error).toEqual({ name: 'PostgrestError', code: '23505' });
+});
+
 test('a reason has no lone surrogate, which a restart would change', () => {
   expect(describeFailure(new Error('\ud83d and 😀')).reason).toBe('\ufffd and 😀');
 });
