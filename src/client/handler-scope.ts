@@ -12,6 +12,8 @@ export interface HandlerScope {
    * the handler has finished or is considered hung.
    */
   work(): number;
+  /** The handler's running calls to the queue. They take no signal, and an outage holds them for up to `retryMs`. */
+  calls?: Set<Promise<unknown>>;
 }
 
 const scopes = new AsyncLocalStorage<HandlerScope>();
@@ -42,6 +44,17 @@ export function handlerEnded(): void {
 export function runningHandler(): HandlerScope | null {
   const scope = scopes.getStore();
   return scope !== undefined && scope.work() > 0 ? scope : null;
+}
+
+/** Adds a call to the `calls` of the calling handler, if there is one. @returns the call */
+export function noteCall<T>(call: Promise<T>): Promise<T> {
+  const scope = runningHandler();
+  if (scope === null) return call;
+  scope.calls ??= new Set();
+  scope.calls.add(call);
+  const remove = () => scope.calls!.delete(call);
+  call.then(remove, remove);
+  return call;
 }
 
 /**

@@ -22,6 +22,7 @@ import { copyOptions } from './content.ts';
 import type { ClientContext } from './context.ts';
 import type { DrainPart } from './drain.ts';
 import { ConnectionError } from './errors.ts';
+import { noteCall } from './handler-scope.ts';
 import { HttpQueue } from './http-queue.ts';
 import { pollUntil } from './long-poll-pool.ts';
 import { type WithUnits, withoutUnits } from './with-units.ts';
@@ -121,7 +122,7 @@ export class Operations {
       connection.call(send, { forMs: retryMs, signal: closing, isRepeatable });
     const send = () => invoke(backend as never, name, args);
     if (!this.#isRemote) return retry(send);
-    return this.#wait(name, args) ?? retry(() => this.#inTurn(send));
+    return this.#wait(name, args) ?? noteCall(retry(() => this.#inTurn(send)));
   }
 
   /**

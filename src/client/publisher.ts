@@ -11,7 +11,7 @@ import { ANSWER_MS, abortedBy, LONGEST_TIMER_MS } from './abort.ts';
 import type { ClientContext } from './context.ts';
 import { Drainable, type Parent } from './drainable.ts';
 import { ClientClosedError, handled, ResultTimeoutError, TaskFailedError } from './errors.ts';
-import { noteResultWait } from './handler-scope.ts';
+import { noteCall, noteResultWait } from './handler-scope.ts';
 import { pollUntil } from './long-poll-pool.ts';
 import type { PublishBatcher } from './publish-batcher.ts';
 import { type PublishCounts, type PublishManyOptions, publishAll } from './publish-many.ts';
@@ -33,8 +33,8 @@ export interface ResultOptions {
 }
 
 /** A published task. */
-export interface TaskHandle<R = ResultOf<AnyTopics, string>> {
-  readonly topic: string;
+export interface TaskHandle<R = ResultOf<AnyTopics, string>, N extends string = string> {
+  readonly topic: N;
   readonly id: string;
   /** Whether the topic already had a task with the same `messageId`. The handle then refers to that task. */
   readonly deduplicated: boolean;
@@ -101,8 +101,8 @@ export class Publisher<T = AnyTopics> extends Drainable {
     topic: N,
     payload: PayloadOf<T, N>,
     options: PublishOptions = {},
-  ): Promise<TaskHandle<ResultOf<T, N>>> {
-    return handled(this.#traced(topic, payload, options, true) as Promise<TaskHandle<ResultOf<T, N>>>);
+  ): Promise<TaskHandle<ResultOf<T, N>, N>> {
+    return handled(this.#traced(topic, payload, options, true) as Promise<TaskHandle<ResultOf<T, N>, N>>);
   }
 
   /**
@@ -173,7 +173,7 @@ export class Publisher<T = AnyTopics> extends Drainable {
         const sent: unknown = payload instanceof Uint8Array ? payload : JSON.parse(text).payload;
         await topics.validateInOrder(topic, sent);
       }
-      const answer = await this.#batcher.add(topic, text, this.closing);
+      const answer = await noteCall(this.#batcher.add(topic, text, this.closing));
       if (answer.id === null) throw new QueueError(answer.code as ErrorCode, answer.detail);
       const { id, deduplicated, settled, replaced } = answer;
       const { metadata = {} } = options;

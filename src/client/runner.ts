@@ -34,6 +34,8 @@ export const eachBatch =
       const rule = `nothing, or an array with a result or an Error for each of the ${tasks.length} tasks`;
       throw finishedBadly(invalid('/outcomes', values, rule, 'tasks.map(() => null)'));
     }
+    const isOfAllSettled = values.some((value) => value && read(value, 'status') === 'fulfilled');
+    const entryOutcomeOf = (value: unknown): Outcome => rejectionOf(value, isOfAllSettled) ?? outcomeOf(value);
     if (!values.some((value) => value && typeof read(value, 'then') === 'function'))
       return Array.from(values, entryOutcomeOf);
     // Settles each task as soon as its own promise ends, so that it cannot time out while waiting for a slower task.
@@ -61,15 +63,15 @@ const isEndOfAttempt = (error: unknown): boolean =>
 
 const outcomeOf = (value: unknown): Outcome => (isError(value) ? { error: value } : { result: value });
 
-const entryOutcomeOf = (value: unknown): Outcome => outcomeOf(rejectionOf(value) ?? value);
-
 /**
- * Returns the Error in a rejected entry of `Promise.allSettled`, or null. Without this check, the entry would count as
- * a result, and complete the failed task.
+ * Returns the failure in a rejected entry of `Promise.allSettled`, or null. Without this check, the entry would count
+ * as a result, and complete the failed task. A handler's own result can have the same shape, so the reason must look
+ * like an error, unless `isOfAllSettled` is set.
  */
-function rejectionOf(value: unknown): unknown {
-  const reason = value && read(value, 'status') === 'rejected' ? read(value, 'reason') : null;
-  return isError(reason) ? reason : null;
+function rejectionOf(value: unknown, isOfAllSettled: boolean): Outcome | null {
+  if (!value || read(value, 'status') !== 'rejected') return null;
+  const error = read(value, 'reason');
+  return isOfAllSettled || typeof read(error, 'message') === 'string' ? { error } : null;
 }
 
 /** The parts of a subscriber that its runner uses. */
@@ -156,12 +158,16 @@ export class Runner {
 
   /**
    * Waits until a handler returns or hangs. A timer starts when none of its tasks is open any more, and at least one
-   * was aborted. The handler counts as hung if it still runs `ABORT_GRACE_MS` later.
+   * was aborted. It first waits for the calls to the queue that the handler has begun by then. The handler counts as
+   * hung if it still runs `ABORT_GRACE_MS` later.
    */
   #untilHung(tasks: readonly Delivery[], call: () => ReturnType<Work>): ReturnType<Work> {
     return new Promise((resolve) => {
       let state: 'running' | 'hung' | 'returned' = 'running';
       let timer: NodeJS.Timeout | undefined;
+      const startTimer = (): void => {
+        if (state === 'running' && !this.#host.closing.aborted) timer ??= setTimeout(onHung, ABORT_GRACE_MS);
+      };
       const onHung = (): void => {
         state = 'hung';
         this.hung++;
@@ -172,8 +178,7 @@ export class Runner {
       };
       const onClosed = (): void => {
         const isAbandoned = !tasks.some(({ isOpen }) => isOpen) && tasks.some(({ isAborted }) => isAborted);
-        if (isAbandoned && state === 'running' && !this.#host.closing.aborted)
-          timer ??= setTimeout(onHung, ABORT_GRACE_MS);
+        if (isAbandoned) void Promise.allSettled(scope.calls ?? []).then(startTimer);
       };
       const onReturn = (outcomes: readonly Outcome[]): void => {
         clearTimeout(timer);

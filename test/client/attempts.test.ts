@@ -5,6 +5,7 @@ import { expect, onTestFinished } from 'vitest';
 import { HttpQueue } from '../../src/client/http-queue.ts';
 import {
   AttemptEndedError,
+  Client,
   describeFailure,
   HandlerHungError,
   QueueError,
@@ -97,6 +98,25 @@ it('a hung handler is reported, loses its slot, and makes the worker unhealthy',
   ]);
   stuck.resolve();
   await eventually(() => client.health().healthy);
+});
+
+it('a handler is not hung while it waits for a publish that it began in time', async ({ client, queue }) => {
+  const [outage, stuck] = [deferred<void>(), deferred<void>()];
+  const enqueueMany: Queue['enqueueMany'] = (...args) => outage.promise.then(() => queue.enqueueMany(...args));
+  const cutOff = new Client({ lease: queue.lease, settle: queue.settle, task: queue.task, enqueueMany } as Queue);
+  onTestFinished(() => cutOff.close());
+  await queue.enqueue('t', { payload: 'publish', maxAttempts: 1, maxRunMs: 500 });
+  await queue.enqueue('t', { payload: 'hang', maxAttempts: 1, maxRunMs: 1_500 });
+  const handler = async ({ payload }: Task): Promise<void> => {
+    if (payload === 'publish') await cutOff.publisher().publish('child', 1);
+    await stuck.promise;
+  };
+  void client.subscriber('t').run(handler, { concurrency: 2 });
+  await eventually(() => client.health().hung > 0);
+  expect(client.health()).toEqual({ healthy: true, running: 1, hung: 1 });
+  outage.resolve();
+  await eventually(() => client.health().hung === 2);
+  stuck.resolve();
 });
 
 it('handlers that compute yield to the event loop in between, at any concurrency', async ({ client, queue }) => {

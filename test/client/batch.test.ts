@@ -80,6 +80,16 @@ it('a rejection from Promise.allSettled fails its task', async ({ client, queue 
   ]);
 });
 
+it.each([
+  ['an object with a message', [{ message: 'down' }], ['dead']],
+  ['any reason, beside a fulfilled entry', ['down', null], ['dead', 'done']],
+])('Promise.allSettled fails a task that rejects with %s', async (_, reasons, states) => {
+  const { client, queue } = await startWorld();
+  await queue.enqueue('t', tasksOf(reasons.length, { maxAttempts: 1 }));
+  void client.subscriber('t').runBatch(() => Promise.allSettled(reasons.map((one) => one && Promise.reject(one))));
+  expect((await outcomesIn(queue)).map(([state]) => state)).toEqual(states);
+});
+
 it('a returned Error fails its task outside of a batch too', async ({ client, queue }) => {
   await queue.enqueue('t', tasksOf(1, { maxAttempts: 1 }));
   void client.subscriber('t').run(() => new Error('down'));
