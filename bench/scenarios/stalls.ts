@@ -43,6 +43,7 @@ export async function stalls(stores: Stores, { quick, progress }: BenchOptions):
     if (load.taskOf === null) await cloneTopics(store, tasks, { delayMs: 1_000 }, progress);
     progress(title);
     const { longestStallMs, residentMb } = await withServer(store, (server) => run(server, { ...load, tasks }));
+    progress(`${title}: longest stall ${Math.round(longestStallMs)} ms`);
     rows.push(
       valueRow('stalls', `${title}: longest stall`, longestStallMs, 'ms', atMost(LONGEST_STALL_MS)),
       valueRow('stalls', `${title}: memory at the end`, residentMb, 'MB'),

@@ -8,9 +8,14 @@ import { addTo, deleteFrom } from '../util/set-index.ts';
 /** Delays a woken call. One event can wake thousands, which must not all run in one turn of the event loop (Q10). */
 type Turn = (topic: string) => Promise<void>;
 
+interface Waiter {
+  /** Null: an event has woken the call already. Resolving a promise again is slow, and a purge would do so 1,000 times. */
+  wake: (() => void) | null;
+}
+
 export class EventWaits {
   readonly #env: Pick<Environment, 'timer' | 'monotonic'>;
-  readonly #waiting = new Map<string, Set<() => void>>();
+  readonly #waiting = new Map<string, Set<Waiter>>();
   readonly #turn: Turn;
   #isStopped = false;
 
@@ -44,23 +49,28 @@ export class EventWaits {
       if (left === 0 || signal?.aborted || this.#isStopped) return read();
       // The call subscribes before it reads, so it cannot miss an event in between.
       const { promise, resolve } = deferred<void>();
-      for (const event of events) addTo(this.#waiting, event, resolve);
+      const waiter: Waiter = { wake: resolve };
+      for (const event of events) addTo(this.#waiting, event, waiter);
       const cancel = whenOver(this.#env, left, signal, resolve);
       try {
         const value = await read();
         if (isDone(value)) return value;
         await promise;
+        // Unsubscribes only in its turn, because a call can have 1,000 events.
+        await this.#turn(topic);
       } finally {
-        for (const event of events) deleteFrom(this.#waiting, event, resolve);
+        for (const event of events) deleteFrom(this.#waiting, event, waiter);
         cancel();
       }
-      await this.#turn(topic);
     }
   }
 
   notify(event: string): void {
     if (this.isIdle) return;
-    for (const end of this.#waiting.get(event) ?? []) end();
+    for (const waiter of this.#waiting.get(event) ?? []) {
+      waiter.wake?.();
+      waiter.wake = null;
+    }
   }
 
   /** Ends all waits. Later calls read once and return. */

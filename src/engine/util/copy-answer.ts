@@ -1,5 +1,5 @@
-/** These fields are not copied: they may be large, and `decode` has already made a new value for them. */
-const CONTENT_FIELDS: ReadonlySet<string> = new Set(['payload', 'result', 'progress']);
+/** These fields are not copied: they may be large, and each answer parses them anew. */
+const CONTENT_FIELDS: ReadonlySet<string> = new Set(['payload', 'result', 'progress', 'metadata']);
 
 /**
  * Copies the arrays and plain objects of an answer. An embedded caller can then edit it without changing the engine's
