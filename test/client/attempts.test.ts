@@ -100,19 +100,19 @@ it('a hung handler is reported, loses its slot, and makes the worker unhealthy',
   await eventually(() => client.health().healthy);
 });
 
-it('a handler is not hung while it waits for a publish that it began in time', async ({ client, queue }) => {
+it('a handler is not hung while it waits for a publish that it began in time', async ({ client, queue, told }) => {
   const [outage, stuck] = [deferred<void>(), deferred<void>()];
   const enqueueMany: Queue['enqueueMany'] = (...args) => outage.promise.then(() => queue.enqueueMany(...args));
   const cutOff = new Client({ lease: queue.lease, settle: queue.settle, task: queue.task, enqueueMany } as Queue);
   onTestFinished(() => cutOff.close());
   await queue.enqueue('t', { payload: 'publish', maxAttempts: 1, maxRunMs: 500 });
-  await queue.enqueue('t', { payload: 'hang', maxAttempts: 1, maxRunMs: 1_500 });
+  const { id } = await queue.enqueue('t', { payload: 'hang', maxAttempts: 1, maxRunMs: 1_500 });
   const handler = async ({ payload }: Task): Promise<void> => {
     if (payload === 'publish') await cutOff.publisher().publish('child', 1);
     await stuck.promise;
   };
   void client.subscriber('t').run(handler, { concurrency: 2 });
-  await eventually(() => client.health().hung > 0);
+  await eventually(() => told.some((one) => one.id === id && one.error instanceof HandlerHungError));
   expect(client.health()).toEqual({ healthy: true, running: 1, hung: 1 });
   outage.resolve();
   await eventually(() => client.health().hung === 2);

@@ -406,6 +406,28 @@ def test_save_progress_ends_with_its_attempt_in_an_outage(client: Client, proxy:
         proxy.release()
 
 
+def test_a_handler_that_waits_for_a_publish_in_an_outage_is_not_hung(
+    client: Client, proxy: Proxy, topic: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    returns = threading.Event()
+    with Client(proxy.url) as cut_off:
+
+        def handle(task: Task) -> None:
+            if task.payload == "publish":
+                cut_off.publisher().publish(f"{topic}/child", 1)
+            returns.wait(PATIENCE)
+
+        proxy.hold()
+        client.publisher().publish(topic, "publish", max_attempts=1, max_run=0.5)
+        hanging = client.publisher().publish(topic, "hang", max_attempts=1, max_run=1.5)
+        with in_background(client, lambda: client.subscriber(topic).run(handle, concurrency=2)):
+            eventually(lambda: any("hangs" in line and hanging.id in line for line in caplog.messages))
+            assert client.health() == (True, 1, 1)
+            proxy.release()
+            eventually(lambda: client.health().hung == 2)
+            returns.set()
+
+
 @pytest.mark.parametrize("outcome", ["released", "done"])
 def test_an_outage_that_outlasts_the_lease_and_the_retries_costs_no_attempt(
     client: Client, server: Server, topic: str, monkeypatch: pytest.MonkeyPatch, outcome: str

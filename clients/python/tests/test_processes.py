@@ -33,6 +33,21 @@ for task in client.subscriber(topic, lease_time=1):
 """
 
 
+BLOCKS_GEVENT = """
+from time import sleep as block
+from gevent import monkey
+monkey.patch_all()
+"""
+
+
+def test_the_blocks_of_greenlets_do_not_add_up(client: Client, server: Server, topic: str) -> None:
+    publisher = client.publisher()
+    tasks = [publisher.publish(topic, number, max_attempts=1) for number in range(30)]
+    work = "client.subscriber(topic, lease_time=3).run(lambda task: block(0.2), concurrency=30)"
+    with running(BLOCKS_GEVENT + START + work, server.url, topic):
+        assert [task.result(PATIENCE) for task in tasks] == [None] * 30
+
+
 def test_a_worker_that_is_killed_loses_no_task(client: Client, server: Server, topic: str) -> None:
     published = client.publisher().publish(topic, 1)
     with running(START + HANGS, server.url, topic) as worker:

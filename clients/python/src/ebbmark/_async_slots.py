@@ -78,7 +78,7 @@ async def _run_once(worker: Worker, slot: Slot, handler: BatchHandler) -> None:
             for lease in leases:
                 core.engine.submit(worker.leasing.release, lease)
             return None
-        worker.enter_handler()
+        worker.enter_handler(slot)
         on_subtask_exit(fail)
         try:
             outcomes = outcomes_of(await handler(tuple(tasks)), len(tasks))

@@ -17,6 +17,7 @@ from ._publishing import BulkPublish, NewTask, PublishOptions, PublishSummary, p
 from ._task import Task
 from ._thread_slots import run_in_threads
 from ._topic import AnyTopic, Payload, Result, Topic
+from ._worker import calling_queue
 from .models import TaskInfo
 
 if TYPE_CHECKING:
@@ -84,7 +85,8 @@ class Client(base.BaseClient, Operations):
             wait_for(future)
 
     def _call(self, call: Call, output: type[T]) -> T:
-        return wait_or_cancel(self._start(lambda calls: calls.perform(call, output)))
+        with calling_queue():
+            return wait_or_cancel(self._start(lambda calls: calls.perform(call, output)))
 
     def __enter__(self) -> Self:
         return self
@@ -130,7 +132,8 @@ class Publisher:
 
         Raises BrokerBusyError, ClientDrainingError, ServerUnreachableError, or QueueError.
         """
-        return PublishedTask(self._client, topic, wait_for(publish(self._client._use(), topic, payload, **options)))
+        with calling_queue():
+            return PublishedTask(self._client, topic, wait_for(publish(self._client._use(), topic, payload, **options)))
 
     def publish_many(
         self, tasks: Iterable[NewTask], *, on_refused: Callable[[QueueError, NewTask], object] | None = None
@@ -147,9 +150,11 @@ class Publisher:
             for task in tasks:
                 bulk.add(task)
                 while answer := bulk.blocker():
+                    with calling_queue():
+                        answer.exception()
+            with calling_queue():
+                while answer := bulk.blocker(is_last=True):
                     answer.exception()
-            while answer := bulk.blocker(is_last=True):
-                answer.exception()
         except Exception:
             concurrent.futures.wait(bulk.under_way())
             raise

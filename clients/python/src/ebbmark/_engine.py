@@ -16,6 +16,7 @@ import signal
 import socket
 import threading
 import time
+import weakref
 from collections import deque
 from collections.abc import Callable, Coroutine
 from contextlib import ExitStack
@@ -29,11 +30,13 @@ from ._log import LogQueue, log
 
 if TYPE_CHECKING:
     from ._lease import Lease
+    from ._lease_extender import LeaseExtender
 
 T = TypeVar("T")
 
 _EXIT_SECONDS = 4.0
 """How long a process that ends waits for its clients to give back their tasks."""
+_CATCH_UP_SECONDS = 0.005
 # Windows does not deliver Ctrl-C to a thread that waits for a lock without a time limit.
 _SLICE_SECONDS = 0.2 if os.name == "nt" else None
 
@@ -58,6 +61,8 @@ class Engine:
         self.at_exit: set[Callable[[], Coroutine[Any, Any, None]]] = set()
         self.suspects: list[Lease] = []
         """The running tasks that may kill this process, of all its clients."""
+        self.extenders: weakref.WeakSet[LeaseExtender] = weakref.WeakSet()
+        self._native_id: int | None = None
         self._inbox: deque[tuple[Callable[..., object], tuple[Any, ...]]] = deque()
         self._is_woken = False
         self._thread = start_thread(self._run, "ebbmark")
@@ -94,6 +99,14 @@ class Engine:
         """Whether the caller may wait for the engine. Finalizers run on any thread, and at exit."""
         return not self.has_stopped and threading.get_ident() != self._thread.ident
 
+    def catch_up(self) -> None:
+        """Waits for overdue extensions, if the engine is a greenlet in the caller's thread. Call it before a handler.
+
+        Greenlets that are ready run back to back. Their blocks would add up, and outlast the leases.
+        """
+        while self._native_id == threading.get_native_id() and any(one.is_behind() for one in self.extenders):
+            self.start(asyncio.sleep(_CATCH_UP_SECONDS)).result()
+
     def leave_to_parent(self) -> None:
         """In a child process: lets go of the parent's connections without a word to the server."""
         self.is_of_parent = True
@@ -127,6 +140,7 @@ class Engine:
         self._thread.join(1)
 
     def _run(self) -> None:
+        self._native_id = threading.get_native_id()
         isolate_running_loop()
         asyncio.set_event_loop(self.loop)
         self.loop.run_forever()

@@ -117,7 +117,8 @@ class RetryAfterError(EbbmarkError):
 
     def __init__(self, seconds: float | timedelta, message: str | None = None) -> None:
         super().__init__(seconds, message)
-        self.seconds = seconds.total_seconds() if isinstance(seconds, timedelta) else seconds
+        # A delay such as `reset_at - now` can be negative.
+        self.seconds = max(seconds.total_seconds() if isinstance(seconds, timedelta) else seconds, 0)
         self.message = message
 
     def __str__(self) -> str:

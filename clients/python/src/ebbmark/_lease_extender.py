@@ -69,7 +69,8 @@ class LeaseExtender:
         self._times = times
         self._loop = core.loop
         core.settle_for = max(core.settle_for, times.lease)
-        self._beat: asyncio.Handle | None = None
+        core.engine.extenders.add(self)
+        self._beat: asyncio.TimerHandle | None = None
         self._extensions: set[asyncio.Task[None]] = set()
         self._postponed: list[_Settlement] = []
         """Settlements that wait for a retry. They are sent again together, which keeps their order."""
@@ -81,7 +82,7 @@ class LeaseExtender:
         self.core.watcher.add(lease, self._lose)
         self._set_timer(lease)
         if self._beat is None:
-            self._beat = self._loop.call_soon(self._extend_due)
+            self._beat = self._loop.call_later(0, self._extend_due)
         return lease
 
     def _end(self, lease: Lease) -> None:
@@ -156,6 +157,11 @@ class LeaseExtender:
         self.abort(lease, AttemptEndedError("timed-out", detail), "nack", encode_fields(reason=detail, timedOut=True))
 
     # ── extending ───────────────────────────────────────────────────────────────────────────────────────────────────
+
+    def is_behind(self) -> bool:
+        """Whether an extension is running, or the next look at the leases is late."""
+        is_late = self._beat is not None and self._loop.time() > self._beat.when() + self._times.lead / _BEATS
+        return is_late or bool(self._extensions)
 
     def _extend_due(self) -> None:
         """Looks at all leases several times in each lead, and extends those that are near their end in one call."""

@@ -60,7 +60,9 @@ def run_in_threads(worker: Worker, new_runner: Callable[[], Runner]) -> None:
 
 
 def _run_once(worker: Worker, slot: Slot, handler: BatchHandler, context: contextvars.Context) -> None:
-    leases = [lease for lease in worker.take().result() if lease.is_open and lease.claim()]
+    taken = worker.take().result()
+    worker.leasing.core.engine.catch_up()
+    leases = [lease for lease in taken if lease.is_open and lease.claim()]
     tasks: list[Task[Any]] = [Task(*worker.subscriber._begin(worker.leasing, lease)) for lease in leases]
     if not tasks:
         return
@@ -68,7 +70,7 @@ def _run_once(worker: Worker, slot: Slot, handler: BatchHandler, context: contex
     if not (tasks := fail_unreadable(tasks)):
         worker.leave_handler(slot)
         return
-    context.run(worker.enter_handler)
+    context.run(worker.enter_handler, slot)
     outcomes: Sequence[object]
     fatal: BaseException | None = None
     try:

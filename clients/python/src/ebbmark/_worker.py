@@ -5,8 +5,9 @@ from __future__ import annotations
 import threading
 import time
 import weakref
-from collections.abc import Sequence
+from collections.abc import Generator, Sequence
 from concurrent.futures import Future
+from contextlib import contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, NamedTuple
@@ -53,6 +54,8 @@ class Slot:
     tasks: Sequence[BaseTask[Any]] = ()
     """Those of the running handler."""
     leases: Sequence[Lease] = ()
+    is_calling: bool = False
+    """See `calling_queue`."""
     overdue_since: float | None = None
     is_hung: bool = False
     has_ended: bool = False
@@ -61,6 +64,26 @@ class Slot:
 def is_abandoned(tasks: Sequence[BaseTask[Any]]) -> bool:
     """Whether a handler should stop: no task of its own is open, and one ended without it."""
     return any(task.signal.aborted for task in tasks) and all(task.signal.aborted or task.settled for task in tasks)
+
+
+_handler_slot: ContextVar[Slot | None] = ContextVar("ebbmark_slot", default=None)
+
+
+@contextmanager
+def calling_queue() -> Generator[None]:
+    """Keeps a handler from counting as hung during a call that it has begun before its attempt ended.
+
+    Such a call takes no signal, and an outage holds it for as long as the client retries.
+    """
+    slot = _handler_slot.get()
+    if slot is None or is_abandoned(slot.tasks):
+        yield
+        return
+    slot.is_calling = True
+    try:
+        yield
+    finally:
+        slot.is_calling = False
 
 
 class Worker:
@@ -115,9 +138,10 @@ class Worker:
         self._engine.submit(take_batch, self.leasing, self._size, self._wait, batch)
         return batch
 
-    def enter_handler(self) -> None:
+    def enter_handler(self, slot: Slot) -> None:
         """Call this in a context of the handler's own."""
         handling.set((*handling.get(), self.subscriber._client))
+        _handler_slot.set(slot)
 
     def leave_handler(self, slot: Slot) -> None:
         with self._lock:
@@ -179,7 +203,7 @@ class Worker:
             if lease.is_over and not lease.signal.aborted and self._engine.loop.time() >= lease.times_out_at:
                 reason = AttemptEndedError("timed-out", "timed out after the task was settled")
                 self._engine.submit(lease.signal._abort, reason)
-        if not slot.tasks or not (self.leasing.core.is_closed or is_abandoned(slot.tasks)):
+        if not slot.tasks or slot.is_calling or not (self.leasing.core.is_closed or is_abandoned(slot.tasks)):
             return
         slot.overdue_since = slot.overdue_since or time.monotonic()
         if time.monotonic() - slot.overdue_since < GRACE_SECONDS:
