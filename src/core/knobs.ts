@@ -62,7 +62,7 @@ export const KNOBS = {
    * stream of new topics with ascending names could keep the round from ever ending.
    */
   listedLaterMs: 10_000,
-  /** The size of the feeder's cache of feeds. A feed searches one prefix for parked topics. */
+  /** The most feeds in the feeder's cache. A feed searches one prefix for parked topics. */
   selections: 2_000,
   /** The feeds may together hold this many names of topics, or more if the heap is large (`feed-cache.ts`). */
   feedNames: 20_000,

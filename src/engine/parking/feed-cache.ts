@@ -10,50 +10,43 @@ import { QueueError } from '../../core/errors.ts';
 import { groupBy } from '../../core/group-by.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { Semaphore } from '../../core/semaphore.ts';
+import { MAX_TOPIC_BYTES } from '../state/memory-budget.ts';
 import { PrefixIndex } from '../util/prefix-index.ts';
 import type { Feed } from './prefix-feed.ts';
 
 /** The maximum number of feeds that read at the same time: in all, and for one API key. */
 const CONCURRENT_STEPS = { all: 4, ofKey: 2 };
-/**
- * How many feeds a full cache tries to evict for each new feed. It is more than one, so that an overfull cache shrinks.
- */
-const EVICTION_TRIES = 2;
-/** The most memory that a feed takes for the name of one topic, and the share of the topic budget for all such names. */
+/** The most memory that a feed takes for the name of one topic, and the share of the topic budget for all feeds. */
 const NAMES = { bytes: 660, share: 1 / 4 };
-/** The cache counts its names again when they may have grown by this share of their limit. */
+/** The cache measures its feeds again when they may have grown by this share of its capacity. */
 const RECOUNT_SHARE = 1 / 16;
 
-const namesOf = ({ line, newcomers }: Feed): number => line.size + newcomers.size;
-
-interface KeyFeeds {
+/** What the feeds of one API key have in common. */
+interface KeyShare {
   readonly key: string;
-  /** The key's feeds, the least recently used first. */
-  readonly feeds: Set<Feed>;
   readonly steps: Semaphore;
+  /** The number of the key's feeds in the cache. */
+  feeds: number;
 }
 
 export class FeedCache {
-  /** The feeds by name, the least recently used first. */
   readonly #feeds = new Map<string, Feed>();
   readonly #byPrefix = new PrefixIndex<Feed>();
-  readonly #byKey = new Map<string, KeyFeeds>();
-  /**
-   * Maps each feed to the `KeyFeeds` of its API key. An evicted feed stays in this map, because it may still be reading
-   * for a waiting call.
-   */
-  readonly #shareOf = new WeakMap<Feed, KeyFeeds>();
+  readonly #byKey = new Map<string, KeyShare>();
+  /** An evicted feed stays in this map, because it may still be reading for a waiting call. */
+  readonly #shareOf = new WeakMap<Feed, KeyShare>();
   readonly #steps = new Semaphore(CONCURRENT_STEPS.all);
   /** When each feed was last used, as a value of `#uses`. */
   readonly #usedAt = new WeakMap<Feed, number>();
   #uses = 0;
-  #largest: KeyFeeds | null = null;
-  readonly #maxNames: number;
-  #uncountedNames = 0;
+  /** The capacity, in names of topics. A name stays in a feed after its topic is evicted, so it needs its own budget. */
+  readonly #capacity: number;
+  /** An upper bound for the growth since the last measurement. */
+  #growth = 0;
 
   /** @param topicBytes the budget for resident topics */
   constructor(topicBytes: number) {
-    this.#maxNames = Math.max(KNOBS.feedNames, (topicBytes * NAMES.share) / NAMES.bytes);
+    this.#capacity = Math.max(KNOBS.feedNames, (Math.min(topicBytes, MAX_TOPIC_BYTES) * NAMES.share) / NAMES.bytes);
   }
 
   all(): Iterable<Feed> {
@@ -75,26 +68,30 @@ export class FeedCache {
   /** Returns the feed with a name, and creates it if necessary. @param key the id of the caller's API key */
   get(name: string, key: string | undefined, create: () => Feed): Feed {
     const feed = this.#feeds.get(name) ?? this.#add(create(), key);
-    this.#touch(feed);
+    this.#usedAt.set(feed, ++this.#uses);
     return feed;
   }
 
   /**
-   * Evicts feeds if they hold too many names (Q10). A name stays in a feed after its topic is evicted, so the topic
-   * budget does not cover it.
-   * @param names how many the caller adds, at most
+   * Evicts feeds while they exceed the capacity (Q10). Feeds that are reading do not count: `checkRoom` bounds them.
+   * @param growth an upper bound for the names that the caller adds
    */
-  makeRoom(names: number): void {
-    this.#uncountedNames += names;
-    if (this.#uncountedNames < this.#maxNames * RECOUNT_SHARE) return;
-    this.#uncountedNames = 0;
-    const feeds = [...this.#feeds.values()].filter((feed) => namesOf(feed) > 0);
-    let excess = feeds.reduce((sum, feed) => sum + namesOf(feed), -this.#maxNames);
-    for (const feed of excess > 0 ? this.#inOrderOfEviction(feeds, 0) : []) {
+  makeRoom(growth: number): void {
+    this.#growth += growth;
+    if (this.#growth < this.#capacity * RECOUNT_SHARE) return;
+    this.#growth = 0;
+    const idle = [...this.#feeds.values()].filter(({ stepping }) => stepping === null);
+    let excess = idle.reduce((sum, feed) => sum + this.sizeOf(feed), -this.#capacity);
+    for (const feed of excess > 0 ? this.#inOrderOfEviction(idle, 0) : []) {
       if (excess <= 0) return;
-      excess -= namesOf(feed);
+      excess -= this.sizeOf(feed);
       this.#evict(feed);
     }
+  }
+
+  /** The names in a feed. Even an empty feed has a size, so that at most `KNOBS.selections` fit. */
+  sizeOf({ line, newcomers }: Feed): number {
+    return Math.max(line.size + newcomers.size, this.#capacity / KNOBS.selections);
   }
 
   /** Runs a step of a feed when both its API key and the server have a free slot. So one key cannot take all slots. */
@@ -118,26 +115,15 @@ export class FeedCache {
   }
 
   #add(feed: Feed, key: string | undefined): Feed {
-    for (let tries = 0; tries < EVICTION_TRIES && this.#feeds.size >= KNOBS.selections; tries++) this.#evictOne();
+    this.makeRoom(this.sizeOf(feed));
+    this.#feeds.set(feed.name, feed);
     this.#byPrefix.add(feed.prefix, feed);
     if (key === undefined) return feed;
-    const share = this.#byKey.get(key) ?? { key, feeds: new Set(), steps: new Semaphore(CONCURRENT_STEPS.ofKey) };
+    const share = this.#byKey.get(key) ?? { key, feeds: 0, steps: new Semaphore(CONCURRENT_STEPS.ofKey) };
+    share.feeds++;
     this.#byKey.set(key, share);
     this.#shareOf.set(feed, share);
-    if (share.feeds.size >= (this.#largest?.feeds.size ?? 0)) this.#largest = share;
     return feed;
-  }
-
-  /**
-   * Evicts the least recently used feed, unless it is reading. If one API key has half of the cache or more, the feed
-   * is chosen among that key's feeds.
-   */
-  #evictOne(): void {
-    const largest = this.#largest?.feeds;
-    const feeds = largest !== undefined && largest.size >= KNOBS.selections / 2 ? largest : this.#feeds;
-    const feed = feeds.values().next().value!;
-    if (feed.stepping === null) this.#evict(feed);
-    else this.#touch(feed);
   }
 
   /**
@@ -159,15 +145,6 @@ export class FeedCache {
     this.#feeds.delete(feed.name);
     this.#byPrefix.delete(feed.prefix, feed);
     const share = this.#shareOf.get(feed);
-    if (share?.feeds.delete(feed) && share.feeds.size === 0) this.#byKey.delete(share.key);
-  }
-
-  #touch(feed: Feed): void {
-    this.#usedAt.set(feed, ++this.#uses);
-    this.#feeds.delete(feed.name);
-    this.#feeds.set(feed.name, feed);
-    const own = this.#shareOf.get(feed)?.feeds;
-    own?.delete(feed);
-    own?.add(feed);
+    if (share !== undefined && --share.feeds === 0) this.#byKey.delete(share.key);
   }
 }

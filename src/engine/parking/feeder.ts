@@ -359,9 +359,11 @@ export class Feeder {
       // A stop waits for all lease calls, and they may have queued thousands of steps.
       if (scheduler.waiters.isStopped) throw new QueueError('shutting-down');
       await feed.step(topics);
-      this.#feeds.makeRoom(feed.line.size);
     };
-    feed.stepping = this.#feeds.run(feed, step).finally(() => (feed.stepping = null));
+    feed.stepping = this.#feeds.run(feed, step).finally(() => {
+      feed.stepping = null;
+      this.#feeds.makeRoom(this.#feeds.sizeOf(feed));
+    });
     const goOn = async (): Promise<void> => {
       if (feed.isComplete) return;
       await topicScan.pause(feed.prefix);

@@ -14,7 +14,7 @@ import type { Residents } from './residents.ts';
 
 const MIB = 1024 * 1024;
 /** The largest budget for topics. It keeps their number below 2^24, the maximum size of a Map in V8. */
-const MAX_TOPIC_BYTES = 10_000 * MIB;
+export const MAX_TOPIC_BYTES = 10_000 * MIB;
 /** The maximum size of the row cache. */
 export const MAX_CACHE_BYTES = 64 * MIB;
 /** The minimum budget for state that cannot be evicted, however small the topic cache is. */
