@@ -1,6 +1,7 @@
 /**
- * A crawl on an Ebbmark queue. Each host has a topic, and the topic's limits keep all crawlers polite together.
- * The URL is the message id, so the queue takes no page twice. Pages that the crawler gives up are dead letters.
+ * A crawler with an Ebbmark queue as its scheduler. Each host has a topic, and the topic's limits keep all crawlers
+ * polite together. The URL is the message id, so the queue takes no page twice. Pages that the crawler gives up are
+ * dead letters.
  */
 import { Client, QueueError, type Task, UnrecoverableError } from '../src/client/index.ts';
 import type { Queue } from '../src/index.ts';

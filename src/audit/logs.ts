@@ -30,7 +30,7 @@ type Tally = {
   readonly unsettled: number | null;
   /** The id of the first open task that the checkpoint's `openRanges` omit. Null: there is none. */
   readonly uncovered: number | null;
-  /** When the first open task needs the lease reaper. Null: none does. */
+  /** The earliest deadline among the open tasks, at which the lease reaper must run. Null: none has a deadline. */
   readonly openDueAt: number | null;
   readonly gap: Gap | null;
 };

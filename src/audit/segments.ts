@@ -17,7 +17,7 @@ export interface StoredLog {
   readonly segments: readonly number[];
 }
 
-/** How many tasks to fetch in a read that starts at `id`. Bytes limit it too, because Cassandra rows hold payloads. */
+/** How many tasks a read from `id` fetches. Large tasks lower the number, because Cassandra rows hold payloads. */
 export const pageRowsAt = (log: CheckpointRow, id: number): number => Math.min(PAGE_ROWS, rowsWithinBytes(log, id));
 
 /**

@@ -5,7 +5,11 @@
 
 const TICK_MS = 250;
 
-/** @returns a function that ends the watch, and returns the length of that block in milliseconds, or up to a tick less */
+/**
+ * Starts to watch the event loop.
+ * @returns a function that ends the watch, and returns how long the loop was blocked just before, in milliseconds.
+ * The result can be up to `TICK_MS` too low
+ */
 export function watchForBlock(): () => number {
   let [tickedAt, blockedMs] = [performance.now(), 0];
   const lateMs = (): number => Math.max(0, performance.now() - tickedAt - TICK_MS);

@@ -108,7 +108,7 @@ export class RetryAfterError extends Error {
   override name: string = this.constructor === RetryAfterError ? 'RetryAfterError' : this.constructor.name;
   readonly ms: number;
 
-  /** @param ms the delay before the retry, in milliseconds or such as `'5m'`; at most 366 days */
+  /** @param ms the delay before the retry: milliseconds, or a duration such as `'5m'`. At most 366 days */
   constructor(ms: number | Duration, message?: string) {
     const { delayMs } = withoutUnits<{ delayMs: number }>({ delayMs: ms });
     super(message ?? `will be tried again in ${delayMs} ms`);

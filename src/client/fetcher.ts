@@ -302,8 +302,8 @@ export class Fetcher {
     const wait = leftMs < this.#settings.request.waitMs && { waitMs: leftMs };
     if (leftMs > 0) return { max, ...(max > takers && { ahead: max - takers }), ...wait };
     if (performance.now() - this.#servedTakersAt > REFILL_MS) return null;
-    // No taker waits, so this call only prefetches. `waitMs: 0` keeps it from blocking the next taker's call, as only
-    // one lease call runs at a time. That taker needs its own call, because a prefetch skips topics with limits.
+    // No taker waits, so this call only prefetches. It must not wait (`waitMs: 0`), because only one lease call runs
+    // at a time. It could not serve a new taker either, because a prefetch skips topics with limits.
     return this.#hasMore && room > target / 2 ? { max: room, ahead: room, waitMs: 0 } : null;
   }
 

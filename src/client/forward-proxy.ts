@@ -17,8 +17,8 @@ const LOOPBACK = ['localhost', '127.0.0.0/8', '::1'];
 export const isLoopback = (target: URL): boolean => LOOPBACK.some((entry) => matches(entry, target));
 
 /**
- * Returns the proxy for an address. Null: the client connects directly.
- * @throws QueueError `invalid-input` if the variable holds no address
+ * Returns the proxy for an address, from `HTTP_PROXY`, `HTTPS_PROXY` and `NO_PROXY`. Null: connect directly.
+ * @throws QueueError `invalid-input` if the proxy variable is set, but is not an HTTP or HTTPS address
  */
 export function proxyFor(target: URL, env: Readonly<Record<string, string | undefined>> = process.env): URL | null {
   const read = (name: string): string => env[name.toLowerCase()] || env[name] || '';

@@ -250,7 +250,8 @@ export class HttpQueue extends classWith<Methods, Derived>(DERIVED) implements Q
 
   /**
    * Parses a response.
-   * @throws QueueError from the server; ConnectionError if the response does not come from Ebbmark
+   * @throws QueueError from the server, or for a proxy's refusal (`PROXY_REFUSALS`)
+   * @throws ConnectionError for any other response that does not come from Ebbmark
    */
   #read({ status, text }: HttpAnswer, route?: Route): unknown {
     const answer = parseJson(text);

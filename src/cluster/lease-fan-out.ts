@@ -187,8 +187,8 @@ export class LeaseFanOut {
   }
 
   /**
-   * Leases tier by tier across all servers, highest tier first.
-   * @param counted the request for which the servers count their ready tasks
+   * Leases tier by tier across all servers, highest tier first. Each server first counts its ready tasks by tier.
+   * @param counted selects the tasks to count. The recursive call narrows it to the lower tiers
    */
   async #takeByTier(round: Round, sources: Ring, request: LeaseRequest, counted = request): Promise<void> {
     const ready = await Promise.all(sources.map((source) => (source === null ? [] : readyAt(source, counted))));

@@ -8,9 +8,10 @@
  * key's writes with a lower epoch. They learn the floor from the retry, or from the next ping. Each key has its own
  * floor, so that a key that aborts its calls cannot starve the writes of other keys (Q10).
  *
- * A former owner never learns the floor if the retry goes to a new owner and the caller then exits. If the shard moved
- * back, the former owner would accept the late write. So a write also carries the peer's *term*: the highest version of
- * that peer's rows in the table `shard`. The peer refuses the write if it has regained a shard since that term.
+ * Floors miss one case: the shard moves, the retry goes to the new owner, and the caller exits. The former owner then
+ * never learns the floor, and would accept the late write if the shard moved back. So a write also carries the peer's
+ * *term*, as the caller knows it: the highest version of that peer's rows in the table `shard`. The peer refuses the
+ * write if it has regained a shard since that term.
  *
  * A first try may still be running at the peer when its retry arrives. The retry waits for the first try to end.
  * Otherwise the first try could finish last, and overwrite a later write.

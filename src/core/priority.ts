@@ -16,11 +16,12 @@ export function defaultPriority(settings: Pick<TopicSettings, 'bands'>): number 
 }
 
 /**
- * Returns the tier (priority level) in which a new task is stored.
+ * Returns the tier (priority level) in which a new task is stored. The first matching rule applies:
  *
- * - With bands: the band that contains the priority. If new bands exclude the priority, the result is tier 0.
- * - With buckets: the tiers are used round robin, and the priority is ignored.
  * - An ordered topic has a single tier.
+ * - With buckets: the tiers are used round robin, and the priority is ignored.
+ * - With bands: the band that contains the priority, or tier 0 if the priority is below all bands.
+ * - Otherwise: the priority itself, clamped to the range of tiers.
  *
  * @param turn a counter that grows with each task
  */

@@ -56,7 +56,7 @@ export interface Scenario {
   readonly knobs: Partial<Knobs>;
   /** A server's memory budget for topics. A topic takes 1,000 to 3,000 bytes. */
   readonly topicBytes: number;
-  /** Fixes the budgets that each server would otherwise draw. */
+  /** Sets these budgets for all servers. Undefined: each server picks random ones (`drawBudgets`). */
   readonly budgets?: { readonly cacheBytes: number; readonly spareTopics: number };
   /** The faults that `Nemesis`, the fault injector for Cassandra runs, chooses from. */
   readonly keyspaceFaults: readonly KeyspaceFault[];

@@ -350,8 +350,9 @@ function nextTask(engine: Engine, call: Call, log: Log, wanted: number): TaskRow
   const skipped = derived.skipSettled(log);
   const row = log.scanCursor < log.nextId ? taskIn(log, log.scanCursor) : null;
   if (row === undefined) {
-    // After skipping many settled tasks, stops and commits the scan cursor before loading more rows. A cache miss would
-    // roll the cursor back, so all skipped rows would have to stay cached. Raising `call.skipped` triggers `isFull`.
+    // After skipping many settled tasks, ends the call so that the scan cursor is committed. A cache miss would roll
+    // the cursor back, and the rerun would need all skipped rows in the cache.
+    // Adding `KNOBS.stepRows` to `call.skipped` makes `isFull` true, which ends the call.
     if (retry !== undefined && skipped >= Math.min(KNOBS.stepRows, rowsWithinBytes(log, log.scanCursor - skipped))) {
       call.skipped += KNOBS.stepRows;
       return null;

@@ -53,7 +53,8 @@ export async function purgeTopics(
   if (!isPrefix(checkTopics(name))) return purgeTopic(name, forget);
   let hasBegun = false;
   const selectActive = async (names: readonly string[]): Promise<readonly string[]> => {
-    // Keeps the topics that are too damaged to load, so that their purge reports the damage.
+    // A damaged topic fails to load, and so is not in `state.topics`. It passes this filter on purpose, so that its
+    // purge reports the damage.
     const mayHaveTasks = (topic: string) => engine.owns('topic', { topic }) && !engine.state.topics.get(topic)?.isIdle;
     const topics = await withTopics(engine, names, () => names.filter(mayHaveTasks));
     stopIfAborted(signal);

@@ -101,8 +101,8 @@ export class FeedCache {
   }
 
   /**
-   * Refuses a caller if too many feeds wait to read the index: those of its API key, or those of callers without one. A
-   * waiting feed cannot be evicted, so these feeds would overfill the cache.
+   * Refuses a caller if too many feeds wait to read the index. A waiting feed cannot be evicted, so these feeds would
+   * overfill the cache. With an API key, only that key's feeds count. Without a key, all feeds in `#steps` count.
    * @throws QueueError `busy`
    */
   checkRoom(key: string | undefined): void {

@@ -384,9 +384,10 @@ export class Feeder {
   }
 
   /**
-   * Wakes a feed's waiting calls after a step has found a topic. A call of another feed may have leased its tasks, but
-   * only this feed's calls clear the line and continue the search. One call usually does that. The others wake only if
-   * no further step begins.
+   * Wakes a feed's waiting calls after a step has found a topic. The topic may be empty by now, because calls of
+   * other feeds can lease from it. The wake-up is still needed: only this feed's calls clear its line and resume it.
+   *
+   * Wakes one call first. Wakes the others only if no new step has begun after `KNOBS.wokenCallMs`.
    */
   async #wakeCallsOf(feed: Feed, found: string): Promise<void> {
     const { env, scheduler } = this.#engine;

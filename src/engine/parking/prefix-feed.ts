@@ -184,8 +184,8 @@ export class Feed {
     const selected = entries.filter(({ topic }) => topic.startsWith(this.prefix));
     const isLater = (at: number): boolean => at > round.startedAt + KNOBS.listedLaterMs && at <= env.now();
     const earlier = round.isStale ? selected.filter(({ listedAt }) => !isLater(listedAt)) : selected;
-    // If the whole page is too new for this round (`listedLaterMs`) and `line` is empty, unparks up to `room` of the
-    // page's topics anyway. Otherwise workers could be idle for minutes while the feed skips page after page.
+    // A round skips topics that entered the index after it began (`listedLaterMs`). Workers could be idle for minutes
+    // while it skips page after page. So if it skips this whole page and `line` is empty, unparks up to `room` topics.
     const skipsAll = earlier.length === 0 && selected.length > 0;
     const admitted = skipsAll && this.line.size === 0 ? selected.slice(0, Math.max(0, this.room)) : [];
     this.room -= admitted.length;

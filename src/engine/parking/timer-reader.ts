@@ -42,7 +42,7 @@ interface ShardTimers {
   returnAt: number;
   /** The due timers whose topics are in a slow load. */
   readonly loading: Set<TimerEntry>;
-  /** The time up to which all timers have fired. */
+  /** A resident topic's timer counts as fired up to this time. The reader may not have read all such timers yet. */
   firedUpTo: number;
   /** The resident topics whose stored timer is at or before `firedUpTo`, and has not been replaced yet. */
   readonly fired: Set<Topic>;

@@ -90,7 +90,10 @@ export async function sampleRange(engine: Engine, begin: string, visit: (topic: 
   return isWhole;
 }
 
-/** A name up to its first slash after a prefix: `crawl/` for `crawl/a/b` and `cr`. Empty: it has no such slash. */
+/**
+ * Cuts a name after the first slash that follows `prefix`. Empty: the name has no such slash.
+ * For example, `childOf('crawl/a/b', 'cr')` is `crawl/`.
+ */
 export const childOf = (name: string, prefix: string): string => name.slice(0, name.indexOf('/', prefix.length) + 1);
 
 async function firstNames(engine: Engine, begin: string) {

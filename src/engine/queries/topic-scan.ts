@@ -30,7 +30,7 @@ export class TopicScan {
   readonly #env: Pick<Environment, 'monotonic' | 'checkQueryTime'>;
   /** When the oldest ready task became ready, as of the last scan. Null: no task was ready. */
   #readySince: number | null = null;
-  /** Lets one paused read at a time wait in the step scheduler. */
+  /** Limits long queries to one place in the step scheduler's queue. The other queries wait here (see `pause`). */
   readonly #pauses = new FairSemaphore(1);
   /** The running calls of `reschedule`. Each visits the topics whose names start with `begin`. */
   readonly #reschedules = new Set<{ readonly begin: string }>();

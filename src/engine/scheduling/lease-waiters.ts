@@ -44,7 +44,10 @@ interface WaiterEvents {
   offerAgain(topic: Topic): void;
   /** Runs when a peer was told about a topic's ready tasks. The peer may lease only some of them, or none. */
   toldPeer(topic: Topic): void;
-  /** Runs when a call that a topic has woken must decide again. The listener must pass on the tasks that it leaves. */
+  /**
+   * Runs when a woken call must decide again, usually after a read. After that decision, the listener must offer the
+   * topic's remaining tasks to other waiters.
+   */
   undecided(topic: Topic, hasLeased: Promise<boolean>): void;
 }
 

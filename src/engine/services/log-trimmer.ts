@@ -6,6 +6,7 @@ import { type Log, taskIn } from '../state/topic.ts';
 
 /**
  * Deletes at most `Store.trimRows` rows of a topic. If more are due, the topic's timer fires again.
+ * Then moves each scan cursor past settled tasks, so that a later run can delete them.
  * @returns whether a scan cursor has moved, and may move further
  */
 export async function trimLogs(engine: Engine, name: string): Promise<boolean> {

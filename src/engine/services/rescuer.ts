@@ -185,8 +185,8 @@ export class Rescuer {
         queue.clear(topic.name);
         job.add([topic.name]);
       };
-      // The rescuer repairs only if two checks find the same `evidence`. A working job replaces `timer` at each step,
-      // so it does not look stalled. `at` would not show that progress: it stays the same during a long deletion.
+      // The rescuer repairs only if two checks find the same `evidence`. `timer` is good evidence, because a healthy
+      // job replaces it at each step. `at` is only the fallback, because it stays the same during a long deletion.
       return [{ kind: 'timers', topic: topic.name, what, evidence: [topic, timer ?? at], repair }];
     });
   }

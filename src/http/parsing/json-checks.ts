@@ -40,7 +40,12 @@ function endOfString(bytes: Uint8Array, from: number): number {
   }
 }
 
-/** Checks JSON text against the limits on nesting (`deep`), parts and items (`many`) and names (`long`). Null: all hold. */
+/**
+ * Returns the limit that JSON text exceeds, or null if it exceeds none:
+ * - `deep`: the nesting depth.
+ * - `many`: `maxParts` or `MAX_ITEMS`.
+ * - `long`: the size of a field's name.
+ */
 export function structureFault(
   bytes: Uint8Array,
   maxDepth = MAX_DEPTH,

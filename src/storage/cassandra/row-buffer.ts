@@ -59,7 +59,7 @@ export class RowBuffer {
     return this.bytes + this.#baseBytes;
   }
 
-  /** Runs a read. Until it ends, the buffer keeps each row that is unwritten now, or changes meanwhile. */
+  /** Runs a read. Until it ends, the buffer evicts no row that is unwritten now or is changed during the read. */
   async during<T>(read: () => Promise<T>): Promise<T> {
     const index = ++this.#lastRead;
     this.#reads.add(index);

@@ -3,7 +3,7 @@ import type { Database, Statement } from 'better-sqlite3';
 import type { FittedTrim, TrimmedRange } from '../store.ts';
 import { LIMIT } from './table-rows.ts';
 
-/** SQLite reads each page of a value to free it. This many bytes count as one more row of a trim. */
+/** A task costs one extra row of the trim budget per this many bytes. SQLite must read a value's pages to free them. */
 const BYTES_PER_ROW = 8 * 1024;
 
 /** `contentBytes` in SQL. */

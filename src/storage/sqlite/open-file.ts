@@ -227,7 +227,7 @@ function identityOf(file: string): string | null {
   throw new StoreUnavailableError(`${file} is not a file; a store is one file, for example ./ebbmark.db`);
 }
 
-/** The endings of the files beside a store: those of SQLite, and the record of a running server. */
+/** The suffixes of the files beside a store: SQLite's own files, and the server's PID file (`-server`). */
 const SIDE_FILE = /-(?:wal|shm|journal|server)$/i;
 
 /**

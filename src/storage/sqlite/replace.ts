@@ -75,7 +75,8 @@ function installStore(path: string, target: string): string | null {
 }
 
 /**
- * Gives a file a second name. On a file system without links, it renames the file, so the path is empty for a moment.
+ * Hard-links `from` to `to`. If that fails, renames the file instead. No file then exists at `from` until the caller
+ * moves the new store there.
  */
 function linkOrRename(from: string, to: string): void {
   try {

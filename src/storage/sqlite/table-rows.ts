@@ -1,6 +1,6 @@
 /**
  * The prepared statements of one table. Each update and delete is conditional on the row's version, which makes it the
- * queue's conditional update on SQLite.
+ * conditional-update preemption on SQLite.
  */
 import type { Database, Statement } from 'better-sqlite3';
 import { LRUCache } from 'lru-cache';
