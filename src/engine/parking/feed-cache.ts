@@ -21,7 +21,7 @@ const NAMES = { bytes: 660, share: 1 / 4 };
 /** The cache measures its feeds again when they may have grown by this share of its capacity. */
 const RECOUNT_SHARE = 1 / 16;
 
-/** What the feeds of one API key have in common. */
+/** One API key's share of the steps and the cache. */
 interface KeyShare {
   readonly key: string;
   readonly steps: Semaphore;
@@ -39,7 +39,7 @@ export class FeedCache {
   /** When each feed was last used, as a value of `#uses`. */
   readonly #usedAt = new WeakMap<Feed, number>();
   #uses = 0;
-  /** The capacity, in names of topics. A name stays in a feed after its topic is evicted, so it needs its own budget. */
+  /** The capacity, in topic names. Names need their own budget, because a feed keeps those of evicted topics. */
   readonly #capacity: number;
   /** An upper bound for the growth since the last measurement. */
   #growth = 0;
@@ -54,8 +54,8 @@ export class FeedCache {
   }
 
   /**
-   * Returns the feeds whose prefix selects a topic. Each event of the topic visits them all, so this method evicts those
-   * beyond `KNOBS.feedsPerTopic` (Q10).
+   * Returns the feeds whose prefix selects a topic. Each change of the topic may visit them all, so this method evicts
+   * those beyond `KNOBS.feedsPerTopic` (Q10).
    */
   of(topic: string): readonly Feed[] {
     const feeds = [...this.#byPrefix.of(topic)];
@@ -89,7 +89,7 @@ export class FeedCache {
     }
   }
 
-  /** The names in a feed. Even an empty feed has a size, so that at most `KNOBS.selections` fit. */
+  /** Counts a feed's names. Even an empty feed has a size, so at most `KNOBS.selections` feeds fit. */
   sizeOf({ line, newcomers }: Feed): number {
     return Math.max(line.size + newcomers.size, this.#capacity / KNOBS.selections);
   }

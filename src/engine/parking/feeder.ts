@@ -44,7 +44,7 @@ export class Feeder {
     sizeCalculation: (_, name) => 100 + name.length,
   });
   #turns = 0;
-  /** One entry for each step of a feed, until the pause after that step is over. */
+  /** The feeds that are running a step, or pausing after one. A feed can occur twice. */
   readonly #searches = new Set<{ readonly feed: Feed }>();
   readonly retryTimer: TimerQueue<'all'>;
 
@@ -241,7 +241,7 @@ export class Feeder {
     const { scheduler } = this.#engine;
     if (!scheduler.isLeasable(topic, null)) return;
     for (const feed of this.#feedsMissing(topic)) feed.invalidate(topic.shard);
-    // Wakes all calls. If a woken call leases elsewhere, the scheduler cannot offer an evicted topic to the next call.
+    // Wakes all calls, because some may lease elsewhere, and the scheduler cannot offer an evicted topic again.
     scheduler.waiters.offer(topic, Number.POSITIVE_INFINITY);
   }
 
@@ -265,7 +265,7 @@ export class Feeder {
     if (commits.isLate || scheduler.waiters.hasWoken || this.retryTimer.size > 0) return null;
     const isSearched = [...this.#searches].some(({ feed }) => topic.startsWith(feed.prefix));
     const [waiter = null] = scheduler.waiters.of(topic, 1 << lane);
-    // Checks only the first waiter, because those that name the topic come first.
+    // A search does not help a waiter that names the topic. Such waiters come first, so one check is enough.
     return !isSearched || waiter?.request.names?.includes(topic) ? waiter : null;
   }
 
@@ -316,7 +316,7 @@ export class Feeder {
     return this.#feeds.of(topic.name).filter((feed) => topic.hasReady(feed.tiers) && !feed.line.has(topic.name));
   }
 
-  /** Takes `count` topics from the feeds' lines, round robin. The least recently served feed comes first. */
+  /** Returns `count` topics of the feeds' lines, round robin. The least recently served feed comes first. */
   #frontOfLines(feeds: readonly Feed[], selection: Selection, count: number): readonly Topic[] {
     const waiting = feeds.filter(({ line }) => line.size > 0).sort((a, b) => a.servedAt - b.servedAt);
     const share = Math.ceil(count / waiting.length);

@@ -184,8 +184,8 @@ export class Feed {
     const selected = entries.filter(({ topic }) => topic.startsWith(this.prefix));
     const isLater = (at: number): boolean => at > round.startedAt + KNOBS.listedLaterMs && at <= env.now();
     const earlier = round.isStale ? selected.filter(({ listedAt }) => !isLater(listedAt)) : selected;
-    // A round skips topics that entered the index after it began (`listedLaterMs`). Workers could be idle for minutes
-    // while it skips page after page. So if it skips this whole page and `line` is empty, unparks up to `room` topics.
+    // A stale round leaves new index entries to the next round (`listedLaterMs`). That could idle workers for minutes.
+    // So the feed unparks up to `room` topics if it skips a whole page while `line` is empty.
     const skipsAll = earlier.length === 0 && selected.length > 0;
     const admitted = skipsAll && this.line.size === 0 ? selected.slice(0, Math.max(0, this.room)) : [];
     this.room -= admitted.length;
@@ -278,7 +278,7 @@ export class Feed {
     Object.assign(round, { from: this.prefix, startedAt: this.#engine.env.now(), isStale: false, isComplete: false });
   }
 
-  /** Begins this server's first round of a shard at the stored position, which a former owner may have written (Q8). */
+  /** Begins the feed's first round of a shard at the stored position, which a former owner may have written (Q8). */
   async #resume(shard: number): Promise<Round> {
     const { state, env, shards } = this.#engine;
     const stored = await this.#engine.execute(

@@ -3,7 +3,7 @@
  * has: one for the sums of its counts, and one for its first timers.
  *
  * If all active topics fit into memory, the server then loads them; this is the *warm-up*. A shard is *loaded* while
- * all its active topics are resident and none is parked. Calls on a loaded shard need no index.
+ * all its active topics are resident and none is parked. Leases in a loaded shard need no index.
  */
 import { KNOBS } from '../../core/knobs.ts';
 import { within } from '../../core/runtime.ts';

@@ -145,7 +145,7 @@ export class TimerReader {
   willRetry(shard: number): boolean {
     const timers = this.#shards.get(shard);
     if (timers === undefined || !hasSkipped(timers)) return false;
-    // Allows several times the longest pause, because the clock may have been set back.
+    // The retry may lie further ahead than the longest pause, if the clock was set back.
     return (
       timers.loading.size > 0 || (this.#steps.get(shard)?.at ?? NEVER) < this.#engine.env.now() + 5 * RETURN.mostMs
     );
@@ -156,8 +156,8 @@ export class TimerReader {
   }
 
   /**
-   * Records whether a topic's stored timer has fired, and schedules the next step. Runs after a load, a commit or a
-   * rollback.
+   * Records whether a topic's stored timer has fired, and schedules the next step. Call it whenever that timer may
+   * have changed.
    */
   track(topic: Topic): void {
     const timers = this.#timersOf(topic.shard);

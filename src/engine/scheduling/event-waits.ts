@@ -9,7 +9,7 @@ import { addTo, deleteFrom } from '../util/set-index.ts';
 type Turn = (topic: string) => Promise<void>;
 
 interface Waiter {
-  /** Null: an event has woken the call already. Resolving a promise again is slow, and a purge would do so 1,000 times. */
+  /** Null: the call is already woken. Resolving a promise again is slow, and a purge would do so 1,000 times. */
   wake: (() => void) | null;
 }
 
@@ -56,7 +56,7 @@ export class EventWaits {
         const value = await read();
         if (isDone(value)) return value;
         await promise;
-        // Unsubscribes only in its turn, because a call can have 1,000 events.
+        // Waits before `finally` unsubscribes, which is slow for 1,000 events.
         await this.#turn(topic);
       } finally {
         for (const event of events) deleteFrom(this.#waiting, event, waiter);

@@ -78,7 +78,7 @@ export class LeaseWaiters {
   readonly #tried = new Set<Waiter>();
   /**
    * For each group, the bit set of the tiers for which it has no waiter left to wake. Without this cache, each of 1,000
-   * ready topics would walk over the same waiters (Q10). It is cleared whenever a waiter falls asleep.
+   * ready topics would walk over the same waiters (Q10). Adding or serving a waiter clears it.
    */
   readonly #exhausted = new Map<Group, number>();
   /** Caches the bit set of the tiers that each group asks for. It is cleared whenever a waiter comes or goes. */
@@ -171,7 +171,7 @@ export class LeaseWaiters {
     for (const waiter of this.#all) if (isAffected(waiter.request)) this.#wake(waiter, this.#woken.get(waiter) ?? null);
   }
 
-  /** Wakes all waiters that select a topic. Use it if the topic is not resident, so that its tasks are unknown. */
+  /** Wakes all waiters that select a topic. Unlike `offer`, it does not need a resident topic. */
   wakeFor(topic: string, isAffected?: (request: CheckedLease) => boolean): void {
     const groups = this.#unexhaustedGroupsOf(topic, ALL_WOKEN);
     for (const group of groups)
@@ -200,7 +200,8 @@ export class LeaseWaiters {
 
   /**
    * Serves the woken waiters, one API key after the other. It then offers their topics again, and repeats until no more
-   * waiters wake. When `KNOBS.searchesPerCommit` is used up, the remaining wide waiters stay woken until the next commit.
+   * waiters wake. Waiters with over `KNOBS.wideSearches` searches share the budget `KNOBS.searchesPerCommit`. Once it
+   * is used up, they stay woken until the next commit.
    * @param isFull whether the commit has no room for more leases. All remaining waiters then stay woken
    */
   serve(isFull: () => boolean): void {

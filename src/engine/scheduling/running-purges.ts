@@ -11,7 +11,7 @@ export class RunningPurges {
     return this.#last.has(topic);
   }
 
-  /** Runs `cancel` after all earlier cancellations of the same topic have ended. */
+  /** Runs `cancel`, which cancels a topic's purged tasks, after the topic's earlier purges. */
   async inTurn(topic: string, cancel: () => Promise<void>): Promise<void> {
     const cancelling = this.#last.get(topic)?.then(cancel, cancel) ?? cancel();
     this.#last.set(topic, cancelling);
@@ -34,7 +34,7 @@ export class RunningPurges {
       this.#topics += batch.length;
       const topics = await select(batch).finally(() => (this.#topics -= batch.length));
       this.#topics += topics.length;
-      // Waits for all topics even after a failure. A purge that began after the answer would cancel newer tasks.
+      // Waits for all purges even if one fails. Otherwise one could begin after the answer, and cancel newer tasks.
       await allFinished(topics.map((topic) => purge(topic).finally(() => this.#topics--)));
     }
   }

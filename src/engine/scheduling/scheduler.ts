@@ -126,10 +126,11 @@ export class Scheduler {
         if (topic !== undefined) [topic, topic].forEach(offerAgain);
       });
     };
-    // Offers the topic only after the call has decided. Otherwise each waiting call would wake, and miss the same row.
+    // Waits for the woken call's decision. Otherwise each waiting call would wake, and hit the same cache miss.
     const undecided = async (topic: Topic, hasLeased: Promise<boolean>): Promise<void> => {
       if (await within(env, KNOBS.wokenCallMs, hasLeased, false)) offerAgain(topic);
-      // Wakes all calls once. With `offerAgain`, calls that cannot use the topic could wake each other for ever.
+      // The call is slow, or has leased nothing. Wakes all calls once, because with `offerAgain`, calls that cannot use
+      // the topic could wake each other for ever.
       else if (topic.isServed && this.isLeasable(topic, null)) this.waiters.wakeFor(topic.name);
     };
     this.waiters = new LeaseWaiters({ woken: on.woken, offerAgain, toldPeer, undecided });
@@ -187,7 +188,7 @@ export class Scheduler {
     if (allowed >= 1 && !this.isBackingOff(topic.name)) {
       if (topic.isParked && this.#on.admits(topic)) this.#unpark(topic);
       if (!topic.isParked && this.readyTopics.add(topic)) this.#on.joined(topic);
-      // An ordered topic wakes one call, because the first lease closes it for all others.
+      // An ordered topic wakes one call, because it serves only one call at a time.
       if (this.waiters.size > 0)
         this.waiters.offer(topic, topic.settings.ordered ? 1 : Math.min(allowed, topic.readyRows));
       return;

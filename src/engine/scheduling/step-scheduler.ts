@@ -8,8 +8,8 @@
  * - **A rest** is a pause without steps. It spans the turns that a call needs, so a call waits for only one slice. On
  *   an idle server, these turns take microseconds.
  * - **On a busy server**, slices grow and rests end early, so that services keep up with the calls.
- * - **Tenants take turns**, by the prefixes of their topics. While a tenant is active, slices and steps are short. That
- *   protects their latency, but about halves the speed of long work.
+ * - **Tenants take turns**, by the prefixes of their topics. If a tenant has called lately (is *active*), slices and
+ *   steps are short. That keeps its calls fast, but about halves the speed of long work.
  */
 import type { Environment } from '../../api/environment.ts';
 import { TURNS_OF_A_CALL } from '../../core/bounds.ts';

@@ -48,7 +48,7 @@ export class BulkDeletes {
     return { to, rows: to - from + extraRows };
   }
 
-  /** Deletes a range of tasks, and their large content. */
+  /** Deletes a range of tasks, and their rows in `content`. */
   trim({ topic, tier, from, to }: TrimmedRange): void {
     if (this.hasContent) this.#content.run(topic, tier, from, to);
     this.#tasks.run(topic, tier, from, to);

@@ -9,7 +9,7 @@
  *
  * The journal defers only updates of tasks and checkpoints. So the tables always have the right set of rows, and a read
  * only needs to swap in the deferred values. A WHERE clause still sees the old values. So `canWait` never defers a
- * change of a column that a query filters on.
+ * change of an indexed column, or of a reference to the table `content`.
  *
  * A start replays all records. Each update is conditional on the row's version, so a repeated update changes nothing.
  */
@@ -122,8 +122,8 @@ export class Journal {
   }
 
   /**
-   * Writes a commit's record, if it needs one. Call it inside the commit's transaction. An empty commit flushes all
-   * deferred rows.
+   * Writes a commit's record, if it needs one. Call it inside the commit's transaction. With both lists empty, it
+   * flushes all deferred rows.
    */
   write(changes: readonly RowChange[], trimmed: readonly TrimmedRange[]): Rest {
     const deferred = isScattered(changes) ? changes.filter(canWait) : [];

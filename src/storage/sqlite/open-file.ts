@@ -96,7 +96,7 @@ export function openFile(path: string, mayCreate = true): OpenFile {
   };
 }
 
-/** Creates the file for its owner only, because it holds all payloads. SQLite gives the WAL the same permissions. */
+/** Creates the file for this user only, because it holds all payloads. SQLite gives the WAL the same permissions. */
 function createPrivately(file: string): void {
   try {
     appendFileSync(file, '', { mode: 0o600 });

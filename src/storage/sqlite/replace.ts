@@ -1,10 +1,10 @@
 /**
  * Replaces a store file, for a restore or a compaction. After a crash at any step, the path holds a complete store: the
- * old or the new one. The steps:
+ * old or the new one. `linkOrRename` has the one exception. The steps:
  *
  * 1. Lock the old store, so that no server can have it open.
  * 2. Checkpoint and remove its WAL. SQLite would apply a remaining WAL to the new file.
- * 3. Link the old file to a second name, and rename the new file to the path.
+ * 3. Rename the new file to the path. A restore first links the old file to a second name.
  * 4. Unlock the old file.
  */
 import { chmodSync, existsSync, linkSync, realpathSync, renameSync, rmSync, statSync } from 'node:fs';
@@ -105,7 +105,7 @@ function lockOld(target: string): OldStore {
   } catch (error) {
     if (!(error instanceof StoreDamagedError || error instanceof StoreMissingError)) throw error;
     assertUnused(target);
-    // No server can open this file, so no lock is needed.
+    // Takes no lock: no server can open a damaged file, and an empty file has no tasks to lose.
     return { checkpoint: () => {}, release: () => {} };
   }
 }
@@ -125,7 +125,7 @@ function assertUnused(target: string): void {
 }
 
 /**
- * Writes a store into a new file, without its free space.
+ * Replaces a store file with a copy that has no free space.
  * @throws the errors of `openFile`; StoreUnavailableError if the disk has no space for a second file
  */
 export function compactSqliteStore(target: string): Compaction {

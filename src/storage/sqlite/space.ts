@@ -15,7 +15,7 @@ import type { Snapshots } from './snapshot.ts';
 const STEP_PAGES = 64;
 /** Truncates the file after this many moved pages. A single truncation of 280 MB took 100 ms. */
 const TRUNCATE_PAGES = 1_024;
-/** The minimum number of free pages that stay in the file: 1 MiB. */
+/** The file may always keep this many free pages: 1 MiB. */
 const KEPT_PAGES = 128;
 const KEPT_SHARE = 1 / 4;
 /** A store counts as idle if it has made fewer than this many commits since the last `reclaim`. */
@@ -25,11 +25,11 @@ const IDLE_COMMITS = 100;
 export interface Writes {
   /** The number of committed transactions. */
   readonly commits: number;
-  /** Runs `work` in the next turn of the event loop without a commit, or after a few busy turns. */
+  /** Runs `work` once a turn of the event loop has had no commit, or after a few busy turns. */
   whenIdle(work: () => void): Promise<void>;
 }
 
-/** Whether the disk lacks room for a small file beside the store. Unlike a write by SQLite, this ends no transaction. */
+/** Whether the disk lacks room for a small file. A failed test write by SQLite would roll back the journal replay. */
 export function isDiskFull(path: string, bytes: number): boolean {
   const probe = `${path}-probe`;
   try {

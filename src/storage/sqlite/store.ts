@@ -1,6 +1,6 @@
 /**
- * The store in a SQLite file. Each commit is one transaction, and blocks the process until it is on disk. After the
- * first sign of corruption, the store refuses all reads and writes.
+ * The store in a SQLite file. Each commit is one transaction, and blocks the process until it is on disk. Once SQLite
+ * reports corruption that a reindex does not repair, the store refuses all reads and writes.
  */
 import type { Database, Statement } from 'better-sqlite3';
 import { SEGMENT_SIZE } from '../../core/bounds.ts';

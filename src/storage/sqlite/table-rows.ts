@@ -1,6 +1,6 @@
 /**
- * The prepared statements of one table. Each update and delete is conditional on the row's version, which makes it the
- * conditional-update preemption on SQLite.
+ * The prepared statements of one table. Each update and delete is conditional on the row's version. That check is the
+ * conditional-update preemption of `docs/design-card.md`.
  */
 import type { Database, Statement } from 'better-sqlite3';
 import { LRUCache } from 'lru-cache';
@@ -18,7 +18,7 @@ export interface RowChange {
   readonly after: Row | null;
 }
 
-/** The `+ 0` keeps SQLite from replanning the statement at each call, which makes a short read five times slower. */
+/** Without the `+ 0`, SQLite replans the statement at each call, and a short read takes five times as long. */
 export const LIMIT = 'LIMIT ? + 0';
 
 /** The statements for the first page of a table, and for each next page. */
@@ -45,7 +45,7 @@ interface UpdateOfColumns extends Write {
 export interface Update {
   /** The table and the columns that change, with commas between them. */
   readonly shape: string;
-  /** The new values, the key, and the version that the rows have now. */
+  /** The new values, the key, for tasks the end of the id range, and the rows' current version. */
   readonly values: readonly Value[];
   /** The number of rows that the statement must change. */
   readonly count: number;
@@ -271,7 +271,7 @@ export class TableRows<T extends Table> {
     return found.map((values) => this.#toRow(values as readonly Value[]));
   }
 
-  /** Builds a row from an array of values. The driver takes three times as long to build objects itself. */
+  /** Builds a row from an array of values. better-sqlite3 takes three times as long to build objects. */
   #toRow(values: readonly Value[]): Rows[T] {
     return this.#columns.rowOf(values.some((value) => value instanceof Buffer) ? values.map(withoutBuffer) : values);
   }
@@ -282,6 +282,6 @@ const inOrder = (parts: readonly string[]): string => `ORDER BY ${parts.join(', 
 const keyComparison = (parts: readonly string[], operator: string): string =>
   `(${parts.join(', ')}) ${operator} (${parts.map(() => '?').join(', ')})`;
 
-/** Converts a Buffer from the driver to the plain Uint8Array that callers expect. */
+/** Converts a Buffer from better-sqlite3 to the plain Uint8Array that callers expect. */
 const withoutBuffer = (value: Value): Value =>
   value instanceof Buffer ? new Uint8Array(value.buffer, value.byteOffset, value.byteLength) : value;

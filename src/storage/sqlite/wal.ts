@@ -7,7 +7,7 @@
  * (Q1).
  *
  * SQLite syncs each commit before the next begins, so a crash interrupts only the last transaction. A bad frame is
- * therefore corruption if a commit frame follows it, and a whole further transaction continues that frame's checksum.
+ * therefore corruption if its transaction has a commit frame, and a whole further transaction continues from there.
  * The check misses corruption in the last transaction, and in the header of the commit frame before it.
  *
  * A failed fsync also leaves commit frames past the end of the WAL. They raise no false alarm, because no later frame
