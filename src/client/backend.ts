@@ -11,5 +11,5 @@ export type Backend = Pick<QueueCalls, 'enqueue' | 'enqueueMany' | 'lease' | 'se
     readonly whenReady?: (request: LeaseRequest) => Promise<boolean>;
   };
 
-/** The backend of each `Client`. Pipelines and the outbox use it. It is not part of the client's public interface. */
+/** The backend of each `Client`, for `ingest` and `outbox`. It is not part of the client's public interface. */
 export const clientBackends = new WeakMap<object, Backend>();

@@ -16,14 +16,14 @@ export interface RetryOptions {
   readonly forMs: number;
   /** Aborts the call and its back-off. */
   readonly signal: AbortSignal;
-  /** Aborts the back-off, but not an attempt in flight. Default: `signal`. */
+  /** Aborts the back-off, but not a request in flight. Default: `signal`. */
   readonly backoffSignal?: AbortSignal;
   /** Whether the call can be repeated after this error. Default: always. */
   readonly isRepeatable?: (error: unknown) => boolean;
 }
 
 /**
- * A connection retries calls after transient errors. While the queue is unreachable, all calls share one back-off:
+ * Retries a client's calls after transient errors. While the queue is unreachable, all calls share one back-off:
  *
  *      connected ──(a call cannot reach the queue)──▶ back-off ──(it ends: all waiting calls retry)──▶ …
  *          ▲                                                                                          │

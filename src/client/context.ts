@@ -10,7 +10,7 @@ export interface ErrorContext {
   /**
    * - `connection`: the client cannot reach the queue. It reports this once for each back-off.
    * - `lease`, `extend`, `settle`: a subscriber failed to lease tasks, to extend a lease, or to settle a task.
-   * - `handler`: a handler threw an error, so its task has failed. Or it hangs: see `HandlerHungError`.
+   * - `handler`: a handler has thrown an error or hangs (`HandlerHungError`), or a payload does not fit its schema.
    * - `attempt`: an attempt has timed out, or has lost its lease.
    * - `drain`: a drain has left work unfinished.
    */

@@ -2,14 +2,14 @@
  * A delivery is one attempt at a task, and implements `Task`. Every way in which an attempt can end passes through this
  * file:
  *
- * | event                                   | signal      | then                                                |
- * | --------------------------------------- | ----------- | --------------------------------------------------- |
- * | the worker settles the task             | stays       | ack, nack or release                                |
- * | time-out                                | `timed-out` | nack                                                |
- * | no extension succeeds in time           | `lease-lost` | release                                            |
- * | cancel, purge, operator, lost lease     | the cause   | nothing: the queue has ended the attempt            |
- * | deadline of a drain                     | `drained`   | release, when the handler stops or its grace is over |
- * | `close()`                               | closed      | nothing: the lease runs out                         |
+ * | event                               | the signal's reason | the client sends                                |
+ * | ----------------------------------- | ------------------- | ----------------------------------------------- |
+ * | the worker settles the task         | not aborted         | ack, nack or release                            |
+ * | time-out                            | `timed-out`         | nack, or release if the handler has not begun   |
+ * | no extension succeeds in time       | `lease-lost`        | release                                         |
+ * | cancel, purge, operator, lost lease | the `EndCause`      | nothing: the queue has ended the attempt        |
+ * | deadline of a drain                 | `drained`           | release, within `ABORT_GRACE_MS`                |
+ * | `close()`                           | `ClientClosedError` | nothing: the lease runs out                     |
  *
  * A handler that goes on after it has settled its task still occupies a slot. So the time-out and a drain abort its
  * signal too.
@@ -171,8 +171,8 @@ export class Delivery implements Task, LeaseListener {
   }
 
   /**
-   * Lets the standby release a task with a time-out, if other handlers block the event loop before this one begins.
-   * @returns a function that ends the wait. Await something after it, so that the standby learns of it before user code
+   * Lets the standby release a task with a time-out, if other handlers block the event loop before its handler begins.
+   * @returns a function that ends the wait. The standby hears of that in a microtask, so `await` before user code runs
    */
   waitForStart(): () => void {
     if (this.maxRunMs === null || !this.isOpen) return () => {};
@@ -248,7 +248,7 @@ export class Delivery implements Task, LeaseListener {
     if (!this.#isSettled && !this.#hasEnded) await this.#inBackground(this.snooze(delayMs));
   }
 
-  /** Releases a task whose answer may have waited for `ms` behind a blocked event loop. Reports a possible loss. */
+  /** Releases a new task that a blocked event loop may have delayed by `ms`. Reports that it may lose an attempt. */
   giveBackUnread(ms: number): void {
     void this.giveBack();
     if (ms < (this.maxRunMs ?? 0)) return;

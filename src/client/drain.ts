@@ -20,7 +20,7 @@ import { withoutUnits } from './with-units.ts';
 
 export interface DrainOptions {
   /**
-   * How long running handlers may take, in milliseconds. Default: 25,000, which fits into the 30 seconds that
+   * The time for running handlers to finish, in milliseconds. Default: 25,000, which fits into the 30 seconds that
    * Kubernetes allows. A later call can bring the deadline forward.
    */
   readonly timeoutMs?: number | Duration | undefined;

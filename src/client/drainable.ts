@@ -9,8 +9,8 @@ export interface TwoPhase {
   /** Whether this client, publisher or subscriber refuses new work. Once true, this stays true. */
   readonly draining: boolean;
   /**
-   * Refuses new publishes and subscriptions with `ClientDrainingError`. Running work goes on. A client still accepts
-   * publishes while any of its tasks is running, because a handler may need to publish.
+   * Stops leasing, and refuses new publishes, runs and iterations with `ClientDrainingError`. Running work goes on. A
+   * client still accepts publishes while any of its tasks is running, because a handler may need to publish.
    */
   startDraining(): void;
   /**

@@ -23,7 +23,7 @@ export class ClientClosedError extends Error {
   }
 }
 
-/** The queue had not confirmed all calls soon after the deadline of `drain()`, so the client was closed. */
+/** The drain gave up, because the queue had not confirmed all calls three seconds after the deadline of `drain()`. */
 export class DrainTimeoutError extends Error {
   override readonly name = 'DrainTimeoutError';
 

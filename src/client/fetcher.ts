@@ -29,7 +29,7 @@ import { admitSuspect, runsSuspect } from './suspects.ts';
 const MIN_POLL_MS = 100;
 /** The tolerance when checking whether a poll has returned early. A timer can fire this much ahead of its time. */
 const TIMER_ERROR_MS = 2;
-/** When a prefetched task has waited this long for a handler, the fetcher releases the whole buffer. */
+/** The fetcher releases the whole buffer when a task has waited this long in it, unless `prefetch` is set. */
 const STALE_MS = 500;
 /**
  * Prefetch-only lease calls stop this long after the last call for a taker. The buffer then empties, and a taker causes
@@ -48,7 +48,7 @@ const BATCH_WAIT_SHARE = 0.1;
 const LAST_POLL_MS = 500;
 /** If downloading an answer uses more than this share of a task's lease or time-out, lease calls get smaller. */
 const DOWNLOAD_SHARE = 0.5;
-/** A task goes back unstarted if its answer may have lain unread for more than this share of its lease. */
+/** The fetcher releases a new task if a blocked event loop may have delayed it by over this share of its lease. */
 const UNREAD_SHARE = 0.75;
 
 export interface Taker {
@@ -209,7 +209,7 @@ export class Fetcher {
     }
   }
 
-  /** Ends the waits of these callers without a task: each gets null. */
+  /** Ends the waits of these takers without a task: each gets null. */
   cancel(takers: ReadonlySet<Taker>): void {
     for (const taker of takers) {
       this.#takers.delete(taker);
@@ -255,10 +255,10 @@ export class Fetcher {
   }
 
   /**
-   * Turns leased tasks into deliveries. It omits two kinds of task:
-   * - Those that lay unread for too long. Their attempts may be over, and another worker may have them.
-   * - Those that `admitSuspect` holds back as a possible cause of crashes.
-   * @param unreadMs for how long the answer may have waited behind a blocked event loop
+   * Turns leased tasks into deliveries. It releases two kinds of task instead:
+   * - Tasks that a blocked event loop has delayed for too long. Another worker may have them by now.
+   * - Tasks that `admitSuspect` snoozes as a possible cause of crashes.
+   * @param unreadMs how long the answer may have waited in its socket while the event loop was blocked
    */
   #deliver(tasks: readonly LeasedTask[], askedAt: number, unreadMs: number): readonly Delivery[] {
     const { leaseMs } = this.#settings.request;
@@ -275,7 +275,7 @@ export class Fetcher {
     if (this.#isAborted || (this.#stopped.signal.aborted && !this.#isLeasing)) this.cancel(this.#takers);
   }
 
-  /** Schedules a lease call for the end of this event loop iteration, so that one call serves all waiting callers. */
+  /** Schedules a lease call for the end of this event loop iteration, so that one call serves all takers. */
   #leaseSoon(): void {
     this.#soon ??= setImmediate(() => {
       this.#soon = null;
@@ -302,8 +302,8 @@ export class Fetcher {
     const wait = leftMs < this.#settings.request.waitMs && { waitMs: leftMs };
     if (leftMs > 0) return { max, ...(max > takers && { ahead: max - takers }), ...wait };
     if (performance.now() - this.#servedTakersAt > REFILL_MS) return null;
-    // No taker waits, so this call only prefetches. It must not wait (`waitMs: 0`), because only one lease call runs
-    // at a time. It could not serve a new taker either, because a prefetch skips topics with limits.
+    // No taker waits, so this call only prefetches, which skips topics with limits. It must return at once, because
+    // only one lease call runs at a time. A long poll would keep a new taker from leasing from those topics.
     return this.#hasMore && room > target / 2 ? { max: room, ahead: room, waitMs: 0 } : null;
   }
 

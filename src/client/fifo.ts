@@ -1,4 +1,4 @@
-/** A first-in, first-out list. Unlike `Array.shift`, its `shift` takes constant time also with a million items. */
+/** A first-in, first-out list. Unlike `Array.shift`, its `shift` takes constant time even with a million items. */
 export class Fifo<T> {
   #head: Link<T> | null = null;
   #tail: Link<T> | null = null;

@@ -12,7 +12,7 @@ export interface HandlerScope {
    * the handler has finished or is considered hung.
    */
   work(): number;
-  /** The handler's running calls to the queue. They take no signal, and an outage holds them for up to `retryMs`. */
+  /** The handler's running calls to the queue. It cannot abort them, so it does not count as hung until they end. */
   calls?: Set<Promise<unknown>>;
 }
 

@@ -149,7 +149,7 @@ export class HttpQueue extends classWith<Methods, Derived>(DERIVED) implements Q
     return this.#call('settle', [request]) as Promise<SettleResult>;
   }
 
-  /** @internal Returns the HTTP options of `settle`, with which the thread in `standby.ts` extends leases. */
+  /** @internal Returns the HTTP options of `settle`, for the thread in `standby.ts`. */
   settleRoute(): PlainRoute {
     return this.#transport.plainRoute(ROUTES.settle.encode([]));
   }
@@ -331,7 +331,7 @@ function pathSegment(value: unknown, name: string): string {
   throw invalid(`/${name}`, value, 'well-formed text of at least one character', '"mail/welcome"');
 }
 
-/** Converts an option to text for the URL's query. Refuses objects, and `null`, which would become the name "null". */
+/** Converts an option to text for the URL's query. Refuses objects, and `null`, which would become the text "null". */
 function queryValue(value: unknown, name: string): string {
   if (typeof value !== 'object') return String(value);
   throw invalid(`/${name}`, value, 'a text, a number or a boolean', 'leave the option out');

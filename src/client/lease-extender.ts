@@ -2,8 +2,8 @@
  * The lease extender extends the leases of one subscriber, and finds out when one of them ends.
  *
  * The clocks of the worker and the queue may differ, so the worker times each lease on its own monotonic clock. It
- * counts from the arrival of the response, so it sees the lease end slightly too late. That is safe: the queue rejects
- * settlements after the true end. While handlers block the event loop, a standby keeps the leases (`standby.ts`).
+ * counts a new lease from its arrival, so it may see the end slightly too late. That is safe: the queue rejects
+ * settlements after the true end. While handlers block the event loop, a standby extends the leases (`standby.ts`).
  */
 import type { LeasedTask, SettleItem, SettleRequest } from '../api/queue.ts';
 import type { EndCause } from '../core/attempt-history.ts';
@@ -38,7 +38,7 @@ const COVERED_LEASES = 10;
 const WAIT_STEPS = 20;
 /** A timer that fires this late was held up by a blocked event loop. */
 const LATE_MS = 100;
-/** The standby leaves a settlement to the client for at least this long. */
+/** The client has at least this long to send a settlement, before the standby sends its copy (`backUp`). */
 const SETTLEMENT_MS = 200;
 
 /**
@@ -48,7 +48,7 @@ const SETTLEMENT_MS = 200;
 export const leadMsOf = (leaseMs: number, requestTimeoutMs: number): number =>
   Math.min(2 * requestTimeoutMs + SPARE_MS, leaseMs / 2);
 
-/** Schedules the extensions and time-outs of leases. They share one timer, because most end before anything is due. */
+/** Schedules extensions and time-outs. All leases share one timer, because most end before anything is due. */
 export class LeaseExtender {
   readonly options: ExtenderOptions;
   readonly #kept = new Set<ActiveLease>();
@@ -73,7 +73,7 @@ export class LeaseExtender {
     if (this.#kept.delete(lease) && this.#kept.size === 0) this.#arm(NEVER);
   }
 
-  /** Renews all covers if the event loop was blocked just now, so that the standby's limit applies to each block alone. */
+  /** Renews all covers if the event loop was blocked just now, so that `COVERED_LEASES` counts anew for each block. */
   renewAfterBlock(now: number): void {
     if (now < Math.max(this.#firesAt, this.#renewedAt) + LATE_MS) return;
     this.#renewedAt = now;
@@ -168,8 +168,8 @@ export class ActiveLease {
   }
 
   /**
-   * Stops the regular extensions, and lets the standby extend the lease while the settlement is in flight. It may go on
-   * past the subscriber's time-out, because a large result may take longer to upload.
+   * Stops the regular extensions, and lets the standby extend the lease while the settlement is in flight. The cover
+   * may outlast the subscriber's time-out, because a large result may take longer to upload.
    */
   beginSettling(): void {
     if (this.#isKept && this.#ownLimit !== null) this.cover(NEVER);
@@ -179,7 +179,7 @@ export class ActiveLease {
   /**
    * Hands the standby a copy of the settlement, if the task has a time-out or has run for long. Otherwise finished work
    * would run again when the next handler blocks the event loop beyond that time-out, or beyond the task's cover.
-   * @param undoMs for how long `cover` can certainly take the settlement back
+   * @param undoMs the standby holds the copy for at least this long, so that `cover()` can withdraw it
    */
   backUp(settlement: SettleRequest, undoMs = 0): void {
     const ageMs = performance.now() - this.arrivedAt;
@@ -201,7 +201,7 @@ export class ActiveLease {
     this.#extender.options.standby.delete(this.leaseId);
   }
 
-  /** Makes the attempt time out `ms` from now, unless the queue's time-out comes first. */
+  /** Makes the attempt time out `ms` from now, unless the time-out of the task or its topic comes first. */
   limit(ms: number): void {
     this.#ownLimit = { ms, at: performance.now() + ms };
     if (!this.#isKept) return;
@@ -252,8 +252,8 @@ export class ActiveLease {
   }
 
   /**
-   * Returns when the standby must extend this lease. The standby starts once the regular extension is `leadMs / 4` overdue.
-   * It stops `COVERED_LEASES` lease times from now, or at the monotonic time `endsAt` if that is sooner.
+   * Computes the cover of this lease. It starts once the regular extension is `leadMs / 4` overdue. It ends
+   * `COVERED_LEASES` lease times from now, or at the monotonic time `endsAt` if that is sooner.
    */
   #coverOf(endsAt: number): Cover {
     const { leaseMs, leadMs } = this.#extender.options;

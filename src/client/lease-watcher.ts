@@ -1,6 +1,6 @@
 /**
  * The lease watcher keeps a long poll open on the leases of one subscriber. So a handler learns of a cancel within a
- * second, however long its lease is. Tasks that are settled quickly are never watched, and cost no call.
+ * second, however long its lease is. A task that is settled quickly starts no poll, and so costs no call.
  */
 import { ROOT_CONTEXT } from '@opentelemetry/api';
 import type { EndCause } from '../core/attempt-history.ts';

@@ -58,7 +58,6 @@ type Methods = {
   readonly [N in Exclude<ClientOperation, keyof QueueMethods>]: (...args: Loose<Args<N>>) => Promise<Output<N>>;
 };
 
-/** The base class of the client. */
 export const ClientBase = classWith<Methods, ClientOperation>(CLIENT_OPERATIONS);
 
 /**

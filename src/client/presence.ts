@@ -6,15 +6,15 @@ import { isRefusal } from './errors.ts';
 const MAX_RECONNECT_WINDOW_MS = 10_000;
 
 /**
- * Presence is a connection that a worker keeps open. When it closes, the server knows that the worker has died, and
- * need not wait for its leases to expire.
+ * Presence is a connection that a worker keeps open. If it stays closed for `returnAfterMs`, the server presumes the
+ * worker dead, and ends its leases early.
  */
 export class Presence {
   readonly #backend: Backend;
   readonly #worker: string;
   readonly #returnAfterMs: number;
   readonly #onRefused: (error: unknown) => void;
-  /** Aborting this controller closes the presence connection. Null while disconnected. */
+  /** Aborting this controller closes the presence connection. Null: the subscriber wants no connection. */
   #controller: AbortController | null = null;
 
   constructor(backend: Backend, worker: string, returnAfterMs: number, onRefused: (error: unknown) => void) {

@@ -2,9 +2,9 @@
  * The publish batcher combines the tasks of all publishers and topics of a client into a few calls of `enqueueMany`.
  *
  * - **Order.** A topic is in at most one call at a time, so the queue gets its tasks in order. Topics take turns.
- * - **Exactly once.** Each call in flight has its own producer, which numbers the tasks. So a retry stores nothing
- *   twice.
- * - **Pipelining.** The next call leaves before the callers get their results. So the server works while they do.
+ * - **Exactly once.** Each call in flight has its own *producer*: an id and a sequence number, by which the queue
+ *   recognizes a retry. So a retry stores nothing twice.
+ * - **Pipelining.** The batcher sends the next call before it resolves publishes, so the server is busy meanwhile.
  * - **Splitting.** If a proxy or the server refuses a whole call for its size or for one task, the batcher sends the
  *   halves.
  */
@@ -55,9 +55,7 @@ export class PublishBatcher {
   readonly #closing: AbortSignal;
   readonly #backlogs = new Map<string, Backlog>();
   readonly #turns = new Fifo<Backlog>();
-  /**
-   * The producers that no call is using. A producer is an id and a sequence number, which let the queue spot retries.
-   */
+  /** The producers that no call is using. */
   readonly #idle: Producer[] = [];
   /** The tasks of each call in flight. */
   readonly #calls = new Set<readonly Waiting[]>();

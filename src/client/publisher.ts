@@ -88,7 +88,7 @@ export class Publisher<T = AnyTopics> extends Drainable {
    * with a short `retryMs`, such as 2,000, so that requests do not pile up.
    *
    * If an answer is lost, the client retries, and the task is still stored only once. The tasks of one topic are stored
-   * in the order of their publishes, also if you do not await them.
+   * in the order of their publishes, even if you do not await them.
    *
    * @param payload a JSON value, or bytes. The client copies it at once.
    * @returns the task, once it is on disk
@@ -201,7 +201,7 @@ export class Publisher<T = AnyTopics> extends Drainable {
       if (task.settledAt === null) throw late();
       return resultOf(task);
     } catch (error) {
-      // Asks once more, because the task may have been settled while this wait stood in line.
+      // Asks once more, because the task may have been settled while the poll waited for a connection.
       if (timeoutMs && error instanceof ResultTimeoutError && this.#context.polls.isCrowded)
         return await this.#result(topic, id, { timeoutMs: 0, signal }).catch((last: unknown) => {
           throw last instanceof ResultTimeoutError ? error : last;

@@ -157,9 +157,9 @@ export class Runner {
   }
 
   /**
-   * Waits until a handler returns or hangs. A timer starts when none of its tasks is open any more, and at least one
-   * was aborted. It first waits for the calls to the queue that the handler has begun by then. The handler counts as
-   * hung if it still runs `ABORT_GRACE_MS` later.
+   * Waits until a handler returns or hangs. Once none of its tasks is open and at least one is aborted, the runner
+   * awaits the handler's running calls to the queue. The handler counts as hung if it still runs `ABORT_GRACE_MS` after
+   * those calls have ended.
    */
   #untilHung(tasks: readonly Delivery[], call: () => ReturnType<Work>): ReturnType<Work> {
     return new Promise((resolve) => {
@@ -191,7 +191,7 @@ export class Runner {
         work: () => (state === 'running' ? 1 + tasks.filter(({ hasEnded }) => !hasEnded).length : 0),
       };
       const onError = (error: unknown): void => {
-        // The end of one attempt has stopped the handler of a batch. That is no failure of its other tasks.
+        // If a batch handler throws because one attempt has ended, releases the other tasks instead of failing them.
         if (isEndOfAttempt(error) && tasks.some(({ isOpen }) => !isOpen))
           for (const task of tasks) if (task.isOpen) void task.giveBack();
         onReturn(tasks.map(() => ({ error })));

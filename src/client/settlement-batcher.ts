@@ -24,8 +24,8 @@ const CALLS = 4;
  * An idle batcher sends at the end of the current event loop iteration. While a call is in flight, new items wait until
  * it returns, 3 ms have passed, or a batch is full.
  *
- * If the server rejects a whole batch, the batcher resends each half. So one bad item does not fail the others, and a
- * proxy's size limit fails none. It does not split the batch if the error applies to every item, as `topic-full` does.
+ * If the server rejects a whole batch, the batcher resends each half. So one bad or oversized item does not fail the
+ * others. It does not split the batch if the error applies to every item, as `unauthenticated` does.
  */
 export class SettlementBatcher<I, O> {
   readonly #send: (items: readonly I[]) => Promise<readonly (O | Promise<O>)[]>;

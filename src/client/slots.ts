@@ -12,7 +12,7 @@ import type { RunSettings } from './subscriber-options.ts';
 export interface SlotsHost extends Pick<Settlements, 'untilRoom'> {
   readonly fetcher: Fetcher;
   readonly runner: Runner;
-  /** Gets a task ready for user code. Null: it is ready now. Never rejects, but may settle the task. */
+  /** Awaits `clearanceOf`, and parses the payload. Null: nothing to await. Never rejects, but may settle the task. */
   prepare(delivery: Delivery): Promise<void> | null;
 }
 
@@ -20,7 +20,7 @@ export class Slots {
   readonly settings: RunSettings;
   readonly #host: SlotsHost;
   readonly #work: Work;
-  /** The number of loops that occupy a slot. */
+  /** The number of slots whose loop is running. */
   #loops = 0;
   /**
    * Set once `run` has rejected. Busy slots then take no further tasks. Otherwise, if the user calls `run` again, the

@@ -1,10 +1,10 @@
 /**
- * A standby keeps the leases of a client while handlers block the event loop. Even short handlers can block it for
+ * A standby extends the leases of a client while handlers block the event loop. Even short handlers can block it for
  * long: if they await the same event, Node resumes all of them before it serves a timer or a socket.
  *
  * Each lease has a *cover*: the period in which the standby extends it. Each regular extension postpones the cover, so
- * a standby is normally idle. No extension goes beyond the time-out of a task, so the standby sends the settlement of
- * such a task instead: that of its finished handler, or a release if the handler has not begun.
+ * a standby is normally idle. An extension cannot save a task from its time-out. So a standby thread settles such a
+ * task instead: it sends the outcome of a finished handler, or a release if the handler has not begun.
  *
  * For a server, the standby is a thread. For an embedded queue, see `core/local-leases.ts`.
  */
@@ -16,7 +16,7 @@ import { HttpQueue } from './http-queue.ts';
 import type { PlainRoute } from './http-transport.ts';
 
 export interface Standby {
-  /** @param settlement a request with one item, to send in place of an extension */
+  /** @param settlement a request with one item, to send in place of an extension. Ignored for an embedded queue */
   set(leaseId: string, cover: Cover, settlement?: SettleRequest): void;
   delete(leaseId: string): void;
   /** Applies all changes now, instead of in a microtask. Absent: they apply at once. */
@@ -24,8 +24,9 @@ export interface Standby {
 }
 
 /**
- * The thread ends a call when it has `all` bytes, so that the body fits nginx's 1 MiB. `item`: an upper bound for an
- * extension. `settlement`: the largest one that a standby takes.
+ * - `all`: the thread sends a call once it has reached this size, so that the body fits nginx's 1 MiB.
+ * - `item`: an upper bound for the size of one extension.
+ * - `settlement`: the size of the largest settlement that a standby accepts.
  */
 export const CALL_BYTES = { all: 800_000, item: 2_000, settlement: 64 * 1024 } as const;
 /** The shortest time between two calls with settlements, so that those due at nearly the same time share a call. */
@@ -99,7 +100,7 @@ parentPort.on('message', ({ port, leaseMs }) => {
   tick();
 });`;
 
-/** All clients of a process share one thread. It starts with the first lease, and ends when they are all closed. */
+/** All clients of a process share one thread. It starts with the first lease, and ends when its last client closes. */
 let thread: Worker | null = null;
 const ports = new Set<MessagePort>();
 
@@ -148,7 +149,7 @@ class ThreadStandby implements Standby {
     }
   }
 
-  /** Returns the route at most once in `ROUTE_MS`. Its certificates can change, but copying it for each task is slow. */
+  /** Returns the route once per `ROUTE_MS`, else null. Its certificates can change, but a copy per task is slow. */
   #routeIfDue(): PlainRoute | null {
     if (performance.now() < this.#routeDueAt) return null;
     this.#routeDueAt = performance.now() + ROUTE_MS;

@@ -25,16 +25,16 @@ export interface PlainSubscriberOptions extends Pick<LeaseRequest, 'maxPerTopic'
   /**
    * The most tasks to lease before a handler is free. Default: as many as the handlers of `run` finish in 100 ms.
    *
-   * The worker prefetches fewer tasks if they would wait for more than a second. Once a task has waited for three
-   * seconds, all prefetched tasks go back behind their topic's other tasks.
+   * If you set it, the worker prefetches only the tasks that it can start within a second. Once a task has waited for
+   * three seconds (half a second if unset), all prefetched tasks go back behind their topic's other tasks.
    *
    * The queue never prefetches a task that has a time-out, is on its last attempt, or is in a topic with limits.
    */
   readonly prefetch?: number;
   /**
    * The server ends this worker's leases once it has been disconnected for this many milliseconds. Each ended lease
-   * counts as an attempt. The worker cannot reconnect while a handler blocks the event loop. It has no effect on an
-   * embedded queue. Default: the tasks return when their leases expire.
+   * counts as an attempt. The worker cannot reconnect while a handler blocks the event loop. An embedded queue
+   * ignores this option. Default: the tasks return when their leases expire.
    */
   readonly returnAfterMs?: number;
   /** The duration of each long poll for tasks, in milliseconds. Default: 20,000. */
@@ -118,7 +118,7 @@ export function batchSettings(handler: unknown, options: PlainBatchOptions): Run
   }
   const concurrency = optionalInteger(options.concurrency, '/concurrency', 1, LEASE_TASKS) ?? 1;
   return {
-    // Further slots would lease tasks that wait for the pool of an `isolated` handler, while their time-outs run.
+    // Caps the slots at an `isolated` handler's pool size. Otherwise tasks would wait while their time-outs run.
     concurrency: Math.min(concurrency, (handler as { readonly poolSize?: number }).poolSize ?? concurrency),
     size: optionalInteger(options.size, '/size', 1, LEASE_TASKS) ?? 100,
     waitMs: optionalInteger(options.waitMs, '/waitMs', 0, WAIT_MS) ?? 50,

@@ -155,7 +155,7 @@ export class Subscriber<K extends Task = Task> extends Drainable implements Asyn
     return this.#fetcher.takenCount + this.#runner.running > 0;
   }
 
-  /** Tells whether `run` and `runBatch` can work. */
+  /** Counts the running and the hung handlers, for a liveness probe. See `Health`. */
   health(): Health {
     const { running, hung } = this.#runner;
     const slots = [...this.#runs].reduce((sum, { settings }) => sum + settings.concurrency, 0);

@@ -1,8 +1,8 @@
 /**
  * A suspect is a task whose worker has died while it had the task (`LeasedTask.lapses`). It may have caused the crash,
- * or only have run beside the task that did. A suspect gets a *head start*: a time in which its process starts no other
- * suspect. So a further crash costs the other suspects no attempt. The head start is bounded (Q5), because a suspect
- * may run for ever, or wait for another suspect's result.
+ * or only have run beside the task that did. A suspect may get a *head start*: a time in which its process starts no
+ * other suspect. So a further crash costs the other suspects no attempt. The head start is bounded (Q5), because a
+ * suspect may run for ever, or wait for another suspect's result.
  *
  * The state belongs to the module, because a crash ends all subscribers of the process.
  */
@@ -19,9 +19,7 @@ const LAST_HEAD_START_MS = 3_600_000;
 const admitted = new Map<Delivery, number>();
 const snoozes = new Set<Promise<void>>();
 
-/**
- * Whether any admitted suspect may still have a head start. Also removes ended and timed-out suspects from `admitted`.
- */
+/** Whether any admitted suspect may still have a head start. Also removes all other suspects from `admitted`. */
 export function runsSuspect(): boolean {
   for (const [suspect, at] of admitted)
     if (suspect.hasEnded || performance.now() - at >= LAST_HEAD_START_MS) admitted.delete(suspect);

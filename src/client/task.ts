@@ -72,8 +72,8 @@ export interface Task<P = unknown, N extends string = string, R = unknown> {
   /**
    * Saves progress. If this attempt fails, the next one finds it in `progress`.
    *
-   * @param position any JSON value, at most 64 KiB
-   * @throws QueueError `lease-lost`, `result-too-large`, `invalid-input`
+   * @param position any JSON value, or bytes. At most 64 KiB
+   * @throws QueueError `lease-lost`, `payload-too-large`, `invalid-input`
    */
   saveProgress(position: unknown): Promise<void>;
 }

@@ -34,7 +34,7 @@ export class SchemaRegistry {
   readonly #exact = new Map<string, StandardSchemaV1>();
   /** The schemas of prefixes, the longest prefix first. */
   readonly #prefixes: (readonly [string, StandardSchemaV1])[] = [];
-  /** For each topic with validations under way, a promise for the end of them all. */
+  /** For each topic with running validations, a promise that resolves when all have finished. */
   readonly #validations = new Map<string, Promise<void>>();
   /** True if the client has no schemas, and so accepts any topic and payload. */
   readonly isOpen: boolean;
@@ -70,7 +70,7 @@ export class SchemaRegistry {
 
   /**
    * Parses a payload with the schema of its topic.
-   * @throws QueueError `invalid-input` with all mistakes, if it does not fit
+   * @throws QueueError `invalid-input` with all `issues`, if the payload does not fit
    */
   async parse(topic: string, payload: unknown): Promise<unknown> {
     if (this.isOpen) return payload;

@@ -48,8 +48,8 @@ const OPTIONS: ReadonlySet<string> = new Set<keyof IsolatedOptions>(['runtime', 
  *     await client.subscriber('images/*', { maxRunMs: 60_000 }).run(resize, { concurrency: 4 });
  *     await resize.close();
  *
- * The export gets an `IsolatedTask`. It returns the result or throws, as any handler does. If the task's signal aborts, the pool
- * ends that thread or process, and starts another.
+ * The export gets an `IsolatedTask`. It returns the result or throws, as any handler does. If the task's signal aborts,
+ * the pool ends that thread or process. The next task starts a new one.
  *
  * @param module a `file:` URL, or an absolute path
  * @throws QueueError `invalid-input`; `unsupported` in a bundle

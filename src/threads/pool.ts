@@ -10,7 +10,7 @@ import { Worker } from 'node:worker_threads';
 import { QueueError } from '../core/errors.ts';
 import type { Reply, Request } from './worker.ts';
 
-/** The members' entry point. It is in `dist` even if this file runs from `src`, because a thread cannot load TypeScript. */
+/** The members' entry point. It is always in `dist`, never in `src`, because a thread cannot load TypeScript. */
 const ENTRY = fileURLToPath(new URL('../../dist/threads/worker.js', import.meta.url));
 
 interface Member {

@@ -59,7 +59,7 @@ if (parentPort === null) {
   parentPort.on('message', async (request: Request) => parentPort!.postMessage({ ebbmark: await runTask(request) }));
 }
 
-/** Fails the running task with the exception that ends this process. The pool would otherwise see only the exit code. */
+/** Fails the running task with the exception that ends this process. Otherwise the pool sees only the exit code. */
 function reportCrash(error: unknown): void {
   const reply: Reply = { nack: describeFailure(error), isReusable: false };
   if (process.listenerCount('uncaughtException') === 0) process.send!({ ebbmark: reply });
