@@ -7,6 +7,9 @@
  */
 import { PREFIX_DEPTH } from './bounds.ts';
 
+/** Whether the items below a prefix, such as `crawl/*`, must wait. */
+type IsClosed = (prefix: string) => boolean;
+
 /** A node of the tree, or an item at a leaf. Siblings form a linked list, in the order of their turns. */
 class Node<T> {
   readonly part: string;
@@ -29,16 +32,23 @@ class Node<T> {
     return child;
   }
 
-  /** Removes the next item below this node. The branch that had the turn moves to the back. */
-  take(): T {
-    const child = this.first;
-    if (child === null) return this.item!;
-    this.first = child.#next;
-    if (this.first === null) this.#last = null;
-    const item = child.take();
-    if (child.first === null) this.branches?.delete(child.part);
-    else this.append(child);
-    return item;
+  /**
+   * Removes the next item below this node. Each branch that had a turn moves to the back.
+   * @returns undefined if all branches are closed
+   */
+  take(isClosed?: IsClosed, prefix = ''): T | undefined {
+    if (this.first === null) return this.item;
+    for (let left = this.branches?.size ?? 1; left > 0; left--) {
+      const child: Node<T> = this.first!;
+      this.first = child.#next;
+      if (this.first === null) this.#last = null;
+      const below = isClosed && `${prefix}${child.part}/`;
+      const item = isClosed?.(`${below}*`) ? undefined : child.take(isClosed, below);
+      if (child.first === null) this.branches?.delete(child.part);
+      else this.append(child);
+      if (item !== undefined) return item;
+    }
+    return undefined;
   }
 }
 
@@ -68,7 +78,12 @@ export class FairLine<T> {
 
   /** Removes the next item. The line must not be empty. */
   take(): T {
-    return this.#root.take();
+    return this.#root.take()!;
+  }
+
+  /** Like `take`, but skips closed prefixes. @returns undefined if no item is outside them */
+  takeOutside(isClosed: IsClosed): T | undefined {
+    return this.#root.take(isClosed);
   }
 }
 

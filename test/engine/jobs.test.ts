@@ -27,6 +27,24 @@ test('a job runs a bounded number of keys at a time, and all of them in the end'
   expect(step).toHaveBeenCalledTimes(1_000);
 });
 
+test.each([
+  ['evil/', 'good/t'],
+  ['evil/', 'good'],
+  ['tenants/evil/', 'tenants/good/t'],
+])('Q10: the long steps of %s* leave a slot for %s', async (evil, good) => {
+  const finished = deferred<void>();
+  const step = vi.fn((_key: string) => finished.promise);
+  const { server, job } = jobOf(step);
+  job.add(Array.from({ length: 1_000 }, (_, index) => `${evil}${index % 500}/${index}`));
+  await server.settle();
+  job.add([good]);
+  await server.settle();
+  expect(step).toHaveBeenLastCalledWith(good);
+  finished.resolve();
+  await server.settle();
+  expect(step).toHaveBeenCalledTimes(1_001);
+});
+
 test('a key that is added while it runs gets one more run afterwards', async () => {
   const finished = deferred<void>();
   const step = vi.fn(() => finished.promise);

@@ -10,8 +10,10 @@ import type { Environment } from '../../api/environment.ts';
 import type { QueueLogger } from '../../api/logger.ts';
 import { backoffMs } from '../../core/backoff.ts';
 import { FairLine } from '../../core/fair-line.ts';
+import { countOf } from '../../core/json.ts';
 import { isOverdue } from '../scanner-messages.ts';
 import { type SystemTimer, TimerQueue } from '../scheduling/timer-queue.ts';
+import { prefixesOf } from '../state/prefixes.ts';
 import type { Service } from './service.ts';
 
 const BACKOFF = { backoffMs: 500, maxBackoffMs: 4_000 };
@@ -19,6 +21,11 @@ const BACKOFF = { backoffMs: 500, maxBackoffMs: 4_000 };
 const NO_JITTER = 1;
 /** How long a job may start keys in one turn of the event loop. */
 const START_MS = 3;
+/**
+ * The share of the slots that each slash of a prefix leaves to other prefixes. Of 200 slots, `tenants/*` may hold 190,
+ * and `tenants/a/*` 180. A step can wait long behind its tenant's other steps, so one tenant must not hold all (Q10).
+ */
+const SHARE_FOR_OTHERS = 1 / 20;
 
 export interface JobEnvironment extends Pick<Environment, 'timer' | 'monotonic'> {
   /** Calls back in the next iteration of the event loop. */
@@ -31,7 +38,7 @@ export interface Job {
   /** The maximum number of keys that run at the same time. A failed key keeps its slot during its back-off. */
   readonly concurrency: number;
   /**
-   * Does one short step of the work for a key. A long one would keep its slot from other tenants (Q10).
+   * Does one short step of the work for a key. A long one would keep its slot from other keys.
    * @returns true if the key needs another step
    */
   step(key: string): Promise<unknown>;
@@ -46,6 +53,8 @@ export class KeyedJob implements Service, SystemTimer {
   readonly #line = new FairLine<string>();
   /** Running keys. A key maps to true if it was added again while it ran. */
   readonly #running = new Map<string, boolean>();
+  /** The number of running keys below each prefix. */
+  readonly #runningBelow = new Map<string, number>();
   /** How often each key has failed in a row. */
   readonly #failures = new Map<string, number>();
   /**
@@ -121,18 +130,22 @@ export class KeyedJob implements Service, SystemTimer {
     this.#wakeUp = { at: this.#env.monotonic() };
     this.#env.soon(() => {
       this.#wakeUp = null;
-      this.#startSome();
-      this.#schedule();
+      if (this.#startSome()) this.#schedule();
     });
   }
 
-  /** Starts waiting keys until the slots are full or `START_MS` has passed. The step scheduler paces their work. */
-  #startSome(): void {
+  /**
+   * Starts waiting keys until the slots are full or `START_MS` has passed. The step scheduler paces their work.
+   * @returns false if the remaining keys must wait, because their prefixes have used up their slots
+   */
+  #startSome(): boolean {
     const until = this.#env.monotonic() + START_MS;
     while (this.#waiting.size > 0 && this.#hasFreeSlot) {
-      const key = this.#line.take();
+      const key = this.#line.takeOutside(this.#hasUsedShare);
+      if (key === undefined) return false;
       this.#waiting.delete(key);
       this.#running.set(key, false);
+      this.#count(key, 1);
       this.#job.step(key).then(
         (isMore) => {
           this.#failures.delete(key);
@@ -140,13 +153,28 @@ export class KeyedJob implements Service, SystemTimer {
         },
         (error: unknown) => this.#backOff(key, error),
       );
-      if (this.#env.monotonic() >= until) return;
+      if (this.#env.monotonic() >= until) break;
+    }
+    return true;
+  }
+
+  readonly #hasUsedShare = (prefix: string): boolean => {
+    const running = this.#runningBelow.get(prefix);
+    return running !== undefined && running >= this.#job.concurrency * (1 - SHARE_FOR_OTHERS * countOf(prefix, '/'));
+  };
+
+  #count(key: string, by: 1 | -1): void {
+    for (const prefix of prefixesOf(key)) {
+      const running = (this.#runningBelow.get(prefix) ?? 0) + by;
+      if (running === 0) this.#runningBelow.delete(prefix);
+      else this.#runningBelow.set(prefix, running);
     }
   }
 
   #end(key: string, isMore: boolean): void {
     const isAgain = isMore || this.#running.get(key);
     this.#running.delete(key);
+    this.#count(key, -1);
     this.add(isAgain ? [key] : []);
   }
 
@@ -156,6 +184,8 @@ export class KeyedJob implements Service, SystemTimer {
     const failures = (this.#failures.get(key) ?? 0) + 1;
     this.#failures.set(key, failures);
     this.#running.delete(key);
+    this.#count(key, -1);
     this.#retries.set(key, this.#env.monotonic() + backoffMs(failures, BACKOFF, NO_JITTER));
+    this.#schedule();
   }
 }
