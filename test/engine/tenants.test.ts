@@ -192,6 +192,21 @@ test('the commits of other calls do not multiply the time that woken calls get i
   expect(await poll).toHaveLength(1);
 });
 
+test.each([1, 100])('a long run of settled tasks in a topic of weight %i holds up no other topic', async (weight) => {
+  const { server } = await started();
+  await server.queue.configure('evil/t', { weight });
+  await fill(server.queue, ['evil/t']);
+  for (let calls = 0; calls < 5; calls++) await fill(server.queue, ['evil/t'], 1_000, { ttlMs: 1 });
+  await fill(server.queue, ['evil/t']);
+  await server.pass(MINUTE);
+  const queue = await restart(server, { cacheBytes: 0 });
+  await queue.lease({ topics: ['evil/t'] });
+  await fill(queue, ['good/t']);
+  const reads = vi.spyOn(server.store, 'readRange');
+  expect(await queue.lease({})).toMatchObject([{ topic: 'good/t' }]);
+  expect(reads.mock.calls.length).toBeLessThan(10);
+});
+
 test('woken calls that lack their topics load them in steps', async () => {
   const { server } = await started();
   await fill(server.queue, namesOf('parked/', 3));

@@ -47,10 +47,12 @@ interface Call {
   readonly now: number;
   readonly tasks: Grant[];
   readonly shares: Map<Topic, Share>;
-  /** The topic of each purged or expired task that the call has ended. */
-  readonly ended: Topic[];
+  /** The number of purged or expired tasks that the call has ended. */
+  ended: number;
   /** The number of settled tasks that the scan cursors have skipped. */
   skipped: number;
+  /** The last topic in which the call has ended or skipped tasks. */
+  cleaned: Topic | null;
   /** The total bytes of the leased and the ended tasks, and of the large tasks in `misses`. */
   bytes: number;
   readonly maxBytes: number;
@@ -89,8 +91,9 @@ export function lease(engine: Engine, asked: CheckedLease, loads = 0): readonly 
     now: env.now(),
     tasks: [],
     shares: new Map(),
-    ended: [],
+    ended: 0,
     skipped: 0,
+    cleaned: null,
     bytes: 0,
     maxBytes: engine.loader.budget.grantedBytes > KNOBS.grantedBytes ? BACKLOGGED_BYTES : ANSWER_BYTES,
     misses: [],
@@ -110,12 +113,13 @@ export function lease(engine: Engine, asked: CheckedLease, loads = 0): readonly 
     state.undo.set(topic, 'leaseCalls', topic.leaseCalls + 1);
     if (worker !== null) state.undo.afterDecision(() => scheduler.workers.noteLease(worker, topic.name, call.now));
   }
-  // If the call has spent a whole step on ending purged or expired tasks, charges the last such topic one round-robin
-  // turn. Otherwise that topic would stay first, and block the others until all its stale tasks have ended.
-  if (call.ended.length >= KNOBS.stepRows) feeder.countTurns(request, call.ended.at(-1)!, 1);
+  // If ending or skipping tasks has cut the call short, the last such topic loses its round-robin turns. Otherwise it
+  // would stay first, and block the other topics until all those tasks are gone (Q8).
+  if (call.cleaned !== null && (hasCleanedStep(call) || (call.tasks.length === 0 && isFull(call))))
+    feeder.countTurns(request, call.cleaned, call.cleaned.settings.weight);
   state.undo.afterDecision(() => void feeder.fill(request));
   if (call.tasks.length > 0) return call.tasks;
-  if (call.ended.length + call.skipped > 0 || call.awaitsFeeder || call.hasMetBlocked) return null;
+  if (call.cleaned !== null || call.awaitsFeeder || call.hasMetBlocked) return null;
   checkAnyUsable(engine, request);
   return [];
 }
@@ -163,8 +167,10 @@ function checkAnyUsable({ state, scheduler }: Engine, { names, prefixes }: Check
   if (damaged !== undefined) throw damageError(damaged);
 }
 
-const isFull = ({ tasks, expected, bytes, maxBytes, ended, skipped, request }: Call): boolean =>
-  tasks.length + expected >= request.max || bytes >= maxBytes || ended.length + skipped >= KNOBS.stepRows;
+const hasCleanedStep = ({ ended, skipped }: Call): boolean => ended + skipped >= KNOBS.stepRows;
+
+const isFull = (call: Call): boolean =>
+  call.tasks.length + call.expected >= call.request.max || call.bytes >= call.maxBytes || hasCleanedStep(call);
 
 /**
  * Throws the collected cache misses together, so that one round of reads serves all topics.
@@ -219,7 +225,7 @@ function takeByTier(engine: Engine, call: Call, width: number): boolean {
     // Less urgent tasks must not overtake a declined one.
     if (topics.some((topic) => call.shares.get(topic)?.isDeclined)) break;
     // Nor may they overtake the topics beyond `width`, if some of the first ones had only stale tasks.
-    if (topics.length === width && call.ended.length + call.skipped > 0) break;
+    if (topics.length === width && call.cleaned !== null) break;
     call.awaitsFeeder =
       !isFull(call) && (call.tasks.length > 0 || !isPrefetching(call)) && feeder.expectsMore(selection);
     if (call.awaitsFeeder) break;
@@ -323,7 +329,7 @@ const isStale = ({ era }: Topic, row: TaskRow, now: number): boolean =>
 
 /** Ends the stale tasks that are cached among the next `KNOBS.stepRows` ids, as many as fit into a step. */
 function endStale({ state }: Engine, call: Call, log: Log, from: number): void {
-  const { ended, now } = call;
+  const { now } = call;
   const cached = Array.from({ length: KNOBS.stepRows }, (_, index) => taskIn(log, from + index) ?? []).flat();
   const stale = cached.filter((row) => row.status === 'ready' && isStale(log.topic, row, now));
   const sized = forAll(stale, (row) => ({ row, bytes: stepBytes(row) + heldBytes(state, row) }));
@@ -331,7 +337,8 @@ function endStale({ state }: Engine, call: Call, log: Log, from: number): void {
   forAll(step, ({ row, bytes }) => {
     if (row.era < log.topic.era) cancelPurged(state, row, now);
     else expire(state, row, now);
-    ended.push(log.topic);
+    call.ended++;
+    call.cleaned = log.topic;
     call.bytes += bytes;
   });
 }
@@ -346,7 +353,7 @@ function endStale({ state }: Engine, call: Call, log: Log, from: number): void {
 function nextTask(engine: Engine, call: Call, log: Log, wanted: number): TaskRow | null | undefined {
   const { state, derived } = engine;
   const retry = nextRetry(state, log);
-  if (retry === undefined) call.misses.push(uncachedRetries(log, wanted + call.ended.length));
+  if (retry === undefined) call.misses.push(uncachedRetries(log, wanted + call.ended));
   const skipped = derived.skipSettled(log);
   const row = log.scanCursor < log.nextId ? taskIn(log, log.scanCursor) : null;
   if (row === undefined) {
@@ -355,10 +362,11 @@ function nextTask(engine: Engine, call: Call, log: Log, wanted: number): TaskRow
     // Adding `KNOBS.stepRows` to `call.skipped` makes `isFull` true, which ends the call.
     if (retry !== undefined && skipped >= Math.min(KNOBS.stepRows, rowsWithinBytes(log, log.scanCursor - skipped))) {
       call.skipped += KNOBS.stepRows;
+      call.cleaned = log.topic;
       return null;
     }
     // The read grows with the number of skipped and ended tasks, so that a long run of them takes few reads.
-    call.misses.push({ log, from: log.scanCursor, limit: wanted + 2 * skipped + call.ended.length });
+    call.misses.push({ log, from: log.scanCursor, limit: wanted + 2 * skipped + call.ended });
   }
   if (retry === undefined || row === undefined) return undefined;
   if (retry === null && row === null) skipUnleasableLog(engine, call, log);
@@ -383,6 +391,7 @@ function skipUnleasableLog({ state, scheduler }: Engine, call: Call, log: Log): 
   invariant(log.readyRetries > 0, log.toRow(), 'a task is counted as ready, but does not exist');
   state.undo.afterDecision(() => scheduler.backOff([log.topic.name]));
   call.skipped++;
+  call.cleaned = log.topic;
 }
 
 /** Returns the log's next ready retry. Null: there is none. Undefined: a cache miss. */
