@@ -31,6 +31,20 @@ async function drain(server: Server): Promise<readonly unknown[]> {
   }
 }
 
+test.each([
+  ['an ack', (leaseId: string) => ({ ack: [{ leaseId, ranMs: -1 }] })],
+  ['a nack', (leaseId: string) => ({ ack: [], nack: [{ leaseId, delayMs: -1 }] })],
+])('no ack overtakes %s that the same call has refused', async (_, refused) => {
+  const server = await withOrders();
+  await put(server, 1, 2, 3);
+  const [first, ...later] = await lease(server, SEVERAL);
+  const request = refused(first!.leaseId);
+  const { ack } = await server.queue.settle({ ...request, ack: [...leasesOf(later), ...request.ack] });
+  expect(ack.slice(0, 2)).toMatchObject([{ code: 'lease-lost' }, { code: 'lease-lost' }]);
+  await server.queue.settle({ release: leasesOf([first!]) });
+  expect(await drain(server)).toEqual([1, 2, 3]);
+});
+
 test('gives one task after the other, whatever their priorities, also to a long poll', async () => {
   const server = await withOrders();
   for (const [index, priority] of [1, 9, 5].entries()) {

@@ -151,7 +151,7 @@ export function wasReleasedAsFollower({ history }: TaskRow): boolean {
  * @param byWorker whether the worker itself has returned `first`. The later tasks then keep their lease id, so that the
  * worker can still give them back without an error
  */
-function releaseFollowers(engine: Engine, topic: Topic, first: TaskRow, byWorker: boolean, now: number): void {
+export function releaseFollowers(engine: Engine, topic: Topic, first: TaskRow, byWorker: boolean, now: number): void {
   const { state } = engine;
   const keys = leasesInOrder(engine, topic).filter(
     (other) => other.leasedAt === first.leasedAt && (byOrder(other, first) || other.id - first.id) > 0,

@@ -34,7 +34,7 @@ import type { Topic } from '../state/topic.ts';
 import { end } from '../state/transitions.ts';
 import { isNotOwner, partlyDone } from '../store-errors.ts';
 import { TopicsUnavailableError } from '../unavailable-topics.ts';
-import { fail, release, wasReleasedAsFollower } from './retry.ts';
+import { fail, release, releaseFollowers, wasReleasedAsFollower } from './retry.ts';
 
 /**
  * The order in which a call applies its reports. Progress comes before a nack, so that it is saved before the nack ends
@@ -190,7 +190,26 @@ function settleStep(engine: Engine, items: readonly Item[], maxItems: number) {
     step.map(({ token }) => token.place),
   );
   const now = env.now();
-  return { sorted, answers: forAll(step, (item) => settleOne(engine, item, now)) };
+  const answers = forAll(step, (item, at) => {
+    const answer = settleOne(engine, item, now);
+    if (!answer.ok) keepOrder(engine, item, sorted.slice(at + 1), now);
+    return answer;
+  });
+  return { sorted, answers };
+}
+
+/**
+ * Releases the later tasks of an ordered topic, if a refused report has left its task leased, and the call goes on to
+ * complete them. They would overtake the task, which may run again.
+ * @param later the next reports of the call
+ */
+function keepOrder(engine: Engine, { kind, token }: Item, later: readonly Item[], now: number): void {
+  const [topic, row] = [engine.state.topic(token.place.topic), engine.state.get('task', token.place)];
+  if (!topic.settings.ordered || topic.damage !== null || kind === 'extend' || kind === 'progress') return;
+  const isOvertaking = ({ kind, token: { place, leaseId } }: Item): boolean =>
+    kind === 'ack' && place.topic === topic.name && leaseId === token.leaseId;
+  if (row?.status === 'leased' && row.leaseId === token.leaseId && later.some(isOvertaking))
+    releaseFollowers(engine, topic, row, true, now);
 }
 
 /** The size of the large payload that an item replaces. */
