@@ -6,7 +6,17 @@
  *    writable connection would copy into the possibly damaged file.
  * 3. Lock the file (`locking_mode = EXCLUSIVE`). The lock ends with the process, even after a crash.
  */
-import { accessSync, appendFileSync, constants, existsSync, realpathSync, rmSync, statSync } from 'node:fs';
+import {
+  accessSync,
+  appendFileSync,
+  constants,
+  existsSync,
+  fstatSync,
+  readdirSync,
+  realpathSync,
+  rmSync,
+  statSync,
+} from 'node:fs';
 import { dirname, resolve } from 'node:path';
 import Database from 'better-sqlite3';
 import { type Migration, StoreMissingError, StoreUnavailableError } from '../store.ts';
@@ -36,12 +46,6 @@ export interface OpenFile {
   /** Closes the connection, and unlocks the file. */
   close(): void;
 }
-
-/**
- * Files that this thread has open, by device and inode. If a process closes *any* descriptor of a file, POSIX drops all
- * of its locks on the file. So a second open of the same file, even to read the header, would unlock it.
- */
-const openHere = new Set<string>();
 
 /**
  * Opens or creates a store file.
@@ -75,7 +79,6 @@ export function openFile(path: string, mayCreate = true): OpenFile {
   // This process has the exclusive lock, so no other process needs the `-shm` file.
   if (before.leavesShm) rmSync(`${file}-shm`, { force: true });
   const identity = identityOf(file)!;
-  openHere.add(identity);
   let wal = inodeOf(`${file}-wal`);
   return {
     db,
@@ -89,10 +92,7 @@ export function openFile(path: string, mayCreate = true): OpenFile {
       configure(db);
       wal = inodeOf(`${file}-wal`);
     },
-    close: () => {
-      db.close();
-      openHere.delete(identity);
-    },
+    close: () => void db.close(),
   };
 }
 
@@ -109,7 +109,7 @@ function createPrivately(file: string): void {
 function inspectFile(file: string): { readonly contentsChecked: boolean; readonly leavesShm: boolean } {
   const identity = identityOf(file);
   if (identity === null) checkDirectory(dirname(file));
-  else if (openHere.has(identity)) throw inUse(file, 'this process');
+  else if (isOpenHere(identity)) throw inUse(file, 'this process');
   const isEmpty = identity === null || checkHeader(file);
   if (!hasWal(file)) return { contentsChecked: false, leavesShm: false };
   if (isEmpty) throw damaged(file, 'the file is missing or empty, but its log (-wal) is not');
@@ -126,6 +126,15 @@ function inspectFile(file: string): { readonly contentsChecked: boolean; readonl
     return { contentsChecked: false, leavesShm: false };
   }
   return { contentsChecked: true, leavesShm: !hadShm };
+}
+
+/**
+ * Whether any thread of this process has a file open. If a process closes *any* descriptor of a file, POSIX drops all
+ * of its locks on the file. So a second open, even to read the header, would unlock the store. Windows has no `/dev/fd`,
+ * and keeps its locks.
+ */
+function isOpenHere(identity: string): boolean {
+  return (existsSync('/dev/fd') ? readdirSync('/dev/fd') : []).some((name) => inodeOf(Number(name)) === identity);
 }
 
 function checkReadOnly(file: string): void {
@@ -205,11 +214,12 @@ function locate(path: string): string {
   return existsSync(file) ? realpathSync(file) : file;
 }
 
-/** A file's device and inode. Null: the file is missing or unreadable. */
-function inodeOf(file: string): string | null {
+/** The device and inode of a path or a descriptor. Null: the file is missing or unreadable. */
+function inodeOf(file: string | number): string | null {
   try {
-    const stat = statSync(file, { bigint: true, throwIfNoEntry: false });
-    return stat === undefined ? null : `${stat.dev}:${stat.ino}`;
+    const { dev, ino } =
+      typeof file === 'string' ? statSync(file, { bigint: true }) : fstatSync(file, { bigint: true });
+    return `${dev}:${ino}`;
   } catch {
     return null;
   }

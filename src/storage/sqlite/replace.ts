@@ -29,10 +29,12 @@ export async function stageSqliteStore(from: string, to: string, options: CopyOp
   if (!existsSync(source)) throw new StoreUnavailableError(`${source} does not exist`);
   if (existsSync(target) && realpathSync(source) === target)
     throw new StoreUnavailableError(`${source} is the store itself, not a backup of it`);
-  if (hasWal(source))
+  if (hasWal(realpathSync(source)))
     throw new StoreUnavailableError(
       `${source} has a log (-wal) beside it, so it is a store that was in use, not a backup. To make a backup of it, use ebbmark backup`,
     );
+  // An idle server has an empty WAL.
+  if (existsSync(`${realpathSync(source)}-wal`)) assertUnused(source);
   const hasOldStore = existsSync(target) || hasWal(target);
   if (hasOldStore && options.overwrite !== true)
     throw new StoreUnavailableError(`${target} already exists. --force moves it aside and restores`);
@@ -110,7 +112,7 @@ function lockOld(target: string): OldStore {
   }
 }
 
-/** Checks that no server still has a damaged store open from before the damage. @throws StoreInUseError */
+/** Checks that no server has a store open, even if the store is damaged. @throws StoreInUseError */
 function assertUnused(target: string): void {
   const hadShm = existsSync(`${target}-shm`);
   const db = new Database(target, { readonly: true, timeout: BUSY_MS });

@@ -62,6 +62,8 @@ const EXTRA_EXPIRIES = 10;
 const LARGE_BYTES = 4_096;
 /** The maximum number of rows that one step trims. That takes about 5 ms. */
 const TRIM_ROWS = 1_000;
+/** The same for receipts. Each can have 100 KB, and then takes 0.4 ms to delete. */
+const TRIM_RECEIPTS = 25;
 /** The size of the test write that checks whether the disk works again after an error. */
 const PROBE_BYTES = 64 * 1024;
 /** `whenIdle` waits for at most this many turns of the event loop. */
@@ -432,12 +434,12 @@ export class SqliteStore implements AuditableStore, Writes {
 
   /** Deletes all expired message ids and receipts, because an idle store has no commits that would delete them. */
   async #expireAll(): Promise<void> {
-    let deleted = TRIM_ROWS;
-    while (deleted === TRIM_ROWS) {
+    for (let isMore = true; isMore; ) {
       await this.whenIdle(() => {
         const now = this.#expiryTime();
-        deleted = this.#deletes.expireMessages(now, TRIM_ROWS);
-        deleted += this.#deletes.expireProducers(now, TRIM_ROWS - deleted);
+        isMore =
+          this.#deletes.expireMessages(now, TRIM_ROWS) === TRIM_ROWS ||
+          this.#deletes.expireProducers(now, TRIM_RECEIPTS) === TRIM_RECEIPTS;
       });
     }
   }

@@ -4,7 +4,9 @@ import { closeSync, mkdirSync, openSync, readdirSync, statSync, symlinkSync, wri
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { fileURLToPath } from 'node:url';
-import { expect, it, onTestFinished } from 'vitest';
+import Database from 'better-sqlite3';
+import { expect, it, onTestFinished, vi } from 'vitest';
+import { stageSqliteStore } from '../../../src/storage/sqlite/replace.ts';
 import { SqliteStore } from '../../../src/storage/sqlite/store.ts';
 import { tempDir, tempFile } from '../../support/temp.ts';
 import { idsOf } from './fill.ts';
@@ -57,6 +59,16 @@ it('unlocks the file however the process ends, and keeps acknowledged commits', 
   expect(readdirSync(join(path, '..'))).toEqual(['queue.db']);
 });
 
+it('a restore refuses a running store as its source, although its WAL is empty', async () => {
+  const path = tempFile();
+  await opened(path).close();
+  const server = new Database(path);
+  onTestFinished(() => void server.close());
+  server.exec('PRAGMA locking_mode = EXCLUSIVE; BEGIN EXCLUSIVE; COMMIT');
+  expect(statSync(`${path}-wal`).size).toBe(0);
+  await expect(stageSqliteStore(path, tempFile())).rejects.toMatchObject({ name: 'StoreInUseError' });
+});
+
 it('refuses a file that this process has open, under any name, and keeps the lock', async () => {
   const directory = tempDir();
   const path = join(directory, 'store.db');
@@ -66,6 +78,10 @@ it('refuses a file that this process has open, under any name, and keeps the loc
   for (const name of [path, link, join(directory, '.', 'store.db')]) {
     expect(() => new SqliteStore(name)).toThrow('already open in this process');
   }
+  // A thread, or a second copy of the package, has its own modules.
+  vi.resetModules();
+  const copy = await import('../../../src/storage/sqlite/store.ts');
+  expect(() => new copy.SqliteStore(path)).toThrow('already open in this process');
   const other = spawnWriter(path);
   const errors = await other.stderr!.setEncoding('utf8').toArray();
   expect(errors.join('')).toContain('already open in another process');

@@ -1,6 +1,7 @@
 import { chmodSync, statSync } from 'node:fs';
 import { join } from 'node:path';
-import { expect, it } from 'vitest';
+import { expect, it, onTestFinished, vi } from 'vitest';
+import { BulkDeletes } from '../../../src/storage/sqlite/bulk-deletes.ts';
 import { compactSqliteStore } from '../../../src/storage/sqlite/replace.ts';
 import { eventually } from '../../http/support/server.ts';
 import { ackAll, tasksOf, testQueue } from '../../support/queue.ts';
@@ -41,6 +42,20 @@ it('is given back after a drain, once the retention is over, and the log with it
   // The store keeps 1 MiB free for new tasks.
   expect(after.freeBytes).toBeLessThanOrEqual(MIB + 128 * 4096);
   await queue.enqueue('t', { payload: 1 });
+});
+
+it('of expired receipts is freed in short steps (Q10)', async () => {
+  const store = opened(tempFile());
+  const receipt = { shard: 0, version: 1, sequence: 1, keepUntil: store.now() + 1_000, value: '[]' };
+  const changes = range(0, 100).map(
+    (at) => ({ table: 'producer', before: null, after: { ...receipt, name: `${at}` } }) as const,
+  );
+  await store.commit(changes, []);
+  vi.spyOn(store, 'now').mockReturnValue(receipt.keepUntil);
+  const deletions = vi.spyOn(BulkDeletes.prototype, 'expireProducers');
+  onTestFinished(() => deletions.mockRestore());
+  await store.file!.reclaim();
+  expect(deletions.mock.results.map(({ value }) => value)).toEqual([25, 25, 25, 25, 0]);
 });
 
 it('stays in the file up to a quarter of the used space', async () => {
