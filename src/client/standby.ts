@@ -102,7 +102,21 @@ parentPort.on('message', ({ port, leaseMs }) => {
 
 /** All clients of a process share one thread. It starts with the first lease, and ends when its last client closes. */
 let thread: Worker | null = null;
-const ports = new Set<MessagePort>();
+/** The error handler of each standby that uses the thread. */
+const users = new Map<MessagePort, (error: unknown) => void>();
+
+/** If the thread fails, each of its users reports that. A later client starts a new thread. */
+function startThread(): Worker {
+  // Clears `execArgv` and NODE_OPTIONS, so that the thread does not load the program's preloaded modules.
+  const started = new Worker(PROGRAM, { eval: true, execArgv: [], env: { ...process.env, NODE_OPTIONS: '' } });
+  started.unref();
+  return started.on('error', (error) => {
+    if (thread !== started) return;
+    thread = null;
+    for (const onError of users.values()) onError(error);
+    users.clear();
+  });
+}
 
 class ThreadStandby implements Standby {
   readonly #queue: HttpQueue;
@@ -142,12 +156,16 @@ class ThreadStandby implements Standby {
       this.#port ??= this.#connect();
       this.#port.postMessage({ changes: this.#changes, route: this.#routeIfDue() });
     } catch (error) {
-      this.#hasFailed = true;
-      this.#onError(error);
+      this.#fail(error);
     } finally {
       this.#changes = [];
     }
   }
+
+  readonly #fail = (error: unknown): void => {
+    this.#hasFailed = true;
+    this.#onError(error);
+  };
 
   /** Returns the route once per `ROUTE_MS`, else null. Its certificates can change, but a copy per task is slow. */
   #routeIfDue(): PlainRoute | null {
@@ -157,19 +175,14 @@ class ThreadStandby implements Standby {
   }
 
   #connect(): MessagePort {
-    // Clears `execArgv` and NODE_OPTIONS, so that the thread does not load the program's preloaded modules.
-    thread ??= new Worker(PROGRAM, { eval: true, execArgv: [], env: { ...process.env, NODE_OPTIONS: '' } }).on(
-      'error',
-      this.#onError,
-    );
-    thread.unref();
+    thread ??= startThread();
     const { port1, port2 } = new MessageChannel();
     thread.postMessage({ port: port2, leaseMs: this.#leaseMs }, [port2]);
-    ports.add(port1);
+    users.set(port1, this.#fail);
     this.#closing.addEventListener('abort', () => {
       port1.close();
-      ports.delete(port1);
-      if (ports.size > 0) return;
+      users.delete(port1);
+      if (users.size > 0) return;
       void thread?.terminate();
       thread = null;
     });

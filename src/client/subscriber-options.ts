@@ -89,9 +89,7 @@ export function subscriberSettings(topics: readonly string[], options: PlainSubs
     request: {
       ...filters,
       topics,
-      // With `returnAfterMs`, the name gets a random suffix. Otherwise a restarted container, which has the same host
-      // name and process id, would look like the old worker reconnecting.
-      worker: presenceMs === null ? worker : `${worker}/${randomBytes(3).toString('hex')}`,
+      worker: presenceMs === null ? worker : uniqueName(worker),
       leaseMs: optionalInteger(leaseMs, '/leaseMs', LEASE_MS.min, LEASE_MS.max) ?? 30_000,
       waitMs: optionalInteger(waitMs, '/waitMs', 0, WAIT_MS) ?? 20_000,
     },
@@ -99,6 +97,18 @@ export function subscriberSettings(topics: readonly string[], options: PlainSubs
     returnAfterMs: presenceMs,
     maxRunMs: optionalInteger(maxRunMs, '/maxRunMs', 1, RUN_MS.max),
   };
+}
+
+/**
+ * Adds a random suffix to a worker's name, and shortens its start if necessary. Without the suffix, a restarted
+ * container, which has the same host name and process id, would look like the old worker reconnecting.
+ */
+function uniqueName(worker: string): string {
+  const bytes = Buffer.from(`${worker}/${randomBytes(3).toString('hex')}`);
+  return bytes
+    .subarray(-WORKER_BYTES)
+    .toString()
+    .replace(/^\ufffd+/, '');
 }
 
 const RUN_OPTIONS: ReadonlySet<string> = new Set<keyof RunOptions>(['concurrency']);

@@ -34,6 +34,15 @@ it('a worker that connects again keeps its tasks; one that does not loses them, 
   expect(await queue.task('back', back.id)).toMatchObject({ state: 'leased', attempt: 1 });
 });
 
+it('the longest valid name of a worker also works with returnAfterMs', async () => {
+  const { queue, url } = await serverForTest();
+  await queue.enqueue('t', { payload: 1 });
+  const { handler, begun } = heldHandler();
+  const options = { worker: `a${'€'.repeat(42)}z`, returnAfterMs: 500 };
+  await Promise.race([clientFor(url).subscriber('t', options).run(handler), begun]);
+  expect((await queue.tasks('t')).tasks).toMatchObject([{ state: 'leased' }]);
+});
+
 it('a server that stops takes back nothing', async () => {
   const { queue, url } = await serverForTest();
   const stopping = await createServer(queue);

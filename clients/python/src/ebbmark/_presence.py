@@ -15,6 +15,7 @@ from ._log import log
 if TYPE_CHECKING:
     from ._core import Core
 
+_NAME_BYTES = 128
 _CONNECTION_SECONDS = 86_400.0
 _LONG_GONE_SECONDS = 10.0
 """A disconnected worker connects again after at most a third of this."""
@@ -22,10 +23,10 @@ _LONG_GONE_SECONDS = 10.0
 
 class Presence:
     def __init__(self, core: Core, worker: str | None, return_after_ms: int | None) -> None:
-        self.worker = worker or f"{socket.gethostname()}:{os.getpid()}"[-120:]
+        self.worker = worker or f"{socket.gethostname()}:{os.getpid()}"[-_NAME_BYTES:]
         if return_after_ms is not None:
             # The server ends all leases of a name. Forked children and restarted containers must not share one.
-            self.worker += f"/{os.urandom(3).hex()}"
+            self.worker = f"{self.worker}/{os.urandom(3).hex()}".encode()[-_NAME_BYTES:].decode(errors="ignore")
         self._core = core
         self._return_after_ms = return_after_ms
         self._staying: asyncio.Task[None] | None = None
