@@ -1,4 +1,5 @@
-import { expect, test, vi } from 'vitest';
+import { expect, onTestFinished, test, vi } from 'vitest';
+import { RowBuffer } from '../../src/storage/cassandra/row-buffer.ts';
 import { log, put, task } from '../storage/rows.ts';
 import { memoryKeyspace } from './memory-keyspace.ts';
 
@@ -29,8 +30,12 @@ test('a page passes thousands of deleted rows in a few reads, and misses no row 
   );
   await store.scan('apiKey', null, 1);
   const reads = vi.spyOn(data, 'readRange');
+  const pins = vi.spyOn(RowBuffer.prototype, 'during');
+  onTestFinished(() => pins.mockRestore());
   expect(await store.readPage('apiKey', null, 10)).toEqual(live);
   expect(reads.mock.calls.length).toBeLessThan(20);
+  // A pin covers at most one skip and one page.
+  expect(2 * pins.mock.calls.length).toBeGreaterThanOrEqual(reads.mock.calls.length);
 });
 
 test('a read of a range of ids walks no trimmed segments beyond it', async () => {

@@ -66,7 +66,7 @@ const writeAll = (buffer: RowBuffer, meanwhile = (): void => {}) =>
 test('a row stays for a read that began before its last write, also when an earlier read ends', async () => {
   const buffer = new RowBuffer(() => 0, 1);
   const ends: (() => void)[] = [];
-  const read = () => buffer.during(() => new Promise<void>((resolve) => ends.push(resolve)));
+  const read = () => buffer.during('topic', [{ topic: 't' }], () => new Promise<void>((resolve) => ends.push(resolve)));
   change(buffer, null, row('t', 1));
   const early = read();
   await writeAll(buffer);
@@ -79,6 +79,32 @@ test('a row stays for a read that began before its last write, also when an earl
   ends[1]!();
   await late;
   expect([buffer.find('topic', row('t', 0)), buffer.bytes]).toEqual([undefined, 0]);
+});
+
+test('a slow read keeps no row of another topic or table (Q10)', async () => {
+  const buffer = new RowBuffer(() => 0, 1);
+  const slow = deferred<void>();
+  const reads = [
+    buffer.during('task', [{ topic: 'slow' }], () => slow.promise),
+    buffer.during('schedule', null, () => slow.promise),
+  ];
+  const rows = [row('slow', 1), row('other', 1)];
+  for (const one of rows) change(buffer, null, one);
+  await writeAll(buffer);
+  expect(rows.map((one) => buffer.find('topic', one))).toEqual([rows[0], undefined]);
+  slow.resolve();
+  await Promise.all(reads);
+  expect(buffer.retainedBytes).toBe(0);
+});
+
+test('a read of a whole table keeps its rows of all topics', async () => {
+  const buffer = new RowBuffer(() => 0, 1);
+  await buffer.during('topic', null, async () => {
+    change(buffer, null, row('t', 1));
+    await writeAll(buffer);
+    expect(buffer.find('topic', row('t', 1))).toEqual(row('t', 1));
+  });
+  expect(buffer.retainedBytes).toBe(0);
 });
 
 test('a record that takes over a write in flight also carries the changes after that write', () => {
@@ -113,7 +139,7 @@ test('a written row leaves the buffer while its partition is being written again
     return buffer.write(buffer.partition('delayed', rows[index]!)!, () => written);
   };
   const [read, secondWrite] = [deferred<void>(), deferred<void>()];
-  const reading = buffer.during(() => read.promise);
+  const reading = buffer.during('delayed', rows, () => read.promise);
   await commitAndWrite(0, Promise.resolve());
   const writing = commitAndWrite(1, secondWrite.promise);
   read.resolve();

@@ -11,6 +11,7 @@ import type { Change, TrimmedRange } from '../store.ts';
 import { type CheckpointRow, shardOfRow, type Table, type Task } from '../tables.ts';
 import { chunkDeletions } from './chunk-deletions.ts';
 import { partitionName, type Row, rowName } from './partition-layout.ts';
+import { ReadPins } from './read-pins.ts';
 import { type Deletion, keyOf, type Write } from './record.ts';
 import {
   addWrites,
@@ -41,10 +42,7 @@ export class RowBuffer {
   readonly #monotonic: () => number;
   #lastCommit = 0;
   #durableCommit = 0;
-  /** The sequence numbers of the running reads, oldest first. */
-  readonly #reads = new Set<number>();
-  #lastRead = 0;
-  #evictable: { readonly since: number; readonly partition: Partition }[] = [];
+  readonly #pins = new ReadPins();
   #baseBytes = 0;
   /** The estimated size of the unwritten changes. */
   bytes = 0;
@@ -59,15 +57,17 @@ export class RowBuffer {
     return this.bytes + this.#baseBytes;
   }
 
-  /** Runs a read. Until it ends, the buffer evicts no row that is unwritten now or is changed during the read. */
-  async during<T>(read: () => Promise<T>): Promise<T> {
-    const index = ++this.#lastRead;
-    this.#reads.add(index);
+  /**
+   * Runs a read. Until it ends, the buffer evicts none of its rows that is unwritten now or is changed during the read.
+   * @param keys a key for each topic that the read asks for. Null: it may return any row of the table
+   */
+  async during<T>(table: Table, keys: readonly object[] | null, read: () => Promise<T>): Promise<T> {
+    const pin = this.#pins.add(table, keys);
     try {
       return await read();
     } finally {
-      this.#reads.delete(index);
-      this.#evict();
+      this.#pins.delete(pin);
+      for (const partition of pin.kept) this.#evict(partition);
     }
   }
 
@@ -191,8 +191,7 @@ export class RowBuffer {
     }
     // Evicts unneeded entries of the `moved` partitions now. Eviction normally follows a successful write, but their
     // writes may keep failing. Entries of rows that were created and then deleted would pile up (Q10).
-    for (const partition of moved) this.#evictable.push({ since: this.#lastRead, partition });
-    this.#evict();
+    for (const partition of moved) this.#evict(partition);
   }
 
   /** Rolls back all commits that are not durable, after the journal has refused one. */
@@ -201,9 +200,8 @@ export class RowBuffer {
     for (const partition of this.#partitions.values()) {
       for (const entry of partition.entries.values()) entry.latest = entry.durable;
       partition.trims.splice(0, partition.trims.length, ...partition.trims.filter(({ time }) => time !== null));
-      this.#evictable.push({ since: this.#lastRead, partition });
+      this.#evict(partition);
     }
-    this.#evict();
   }
 
   #markDirty(partition: Partition, record: number): void {
@@ -255,39 +253,40 @@ export class RowBuffer {
     partition.writing = { writes, states };
     partition.chunkDeletions.clear();
     await write(writes);
-    for (const [entry, row] of states) [entry.written, entry.missedBy] = [row, this.#lastRead];
-    for (const trim of trims) trim.missedBy = this.#lastRead;
+    for (const [entry, row] of states) [entry.written, entry.missedBy] = [row, this.#pins.last];
+    for (const trim of trims) trim.missedBy = this.#pins.last;
     partition.writing = null;
     this.#writing.delete(partition);
-    this.#evictable.push({ since: this.#lastRead, partition });
-    this.#evict();
+    this.#evict(partition);
   }
 
   /**
-   * Evicts written rows, unless a running read began before their write ended. Such a read may have fetched an older
-   * state.
+   * Evicts the written rows of a partition, unless a running read of them began before their write ended. Such a read
+   * may have fetched an older state.
    */
-  #evict(): void {
-    const [oldest = Number.POSITIVE_INFINITY] = this.#reads;
-    while (this.#evictable.length > 0 && this.#evictable[0]!.since < oldest) {
-      const { partition } = this.#evictable.shift()!;
-      const { entries, trims, writing } = partition;
-      for (const [name, entry] of entries) {
-        // Keeps a row while it is being written. The check is per row, because a busy partition always has a write in
-        // flight. Skipping the whole partition would never evict its rows.
-        if (writing?.states.has(entry)) continue;
-        if (entry.durable !== entry.written || entry.lastCommit > this.#durableCommit || entry.missedBy >= oldest)
-          continue;
-        entries.delete(name);
-        this.#checkpointSetOf(entry)?.delete(entry);
-        this.#setSize(entry, 0);
-        this.#baseBytes -= entry.baseBytes;
-      }
-      trims.splice(0, trims.length, ...trims.filter(({ missedBy }) => missedBy === null || missedBy >= oldest));
-      const isDone = entries.size + trims.length === 0 && !this.#dirty.has(partition) && writing === null;
-      // Compares identity, because this partition may already have been replaced by a new object of the same name.
-      if (isDone && this.#partitions.get(partition.name) === partition) this.#partitions.delete(partition.name);
+  #evict(partition: Partition): void {
+    const { entries, trims, writing } = partition;
+    const isPinned = (table: Table, key: object, missedBy: number): boolean => {
+      const pin = this.#pins.find(table, key, missedBy);
+      pin?.kept.add(partition);
+      return pin !== undefined;
+    };
+    for (const [name, entry] of entries) {
+      // Keeps a row while it is being written. The check is per row, because a busy partition always has a write in
+      // flight. Skipping the whole partition would never evict its rows.
+      if (writing?.states.has(entry)) continue;
+      if (entry.durable !== entry.written || entry.lastCommit > this.#durableCommit) continue;
+      if (isPinned(entry.table, entry.key, entry.missedBy)) continue;
+      entries.delete(name);
+      this.#checkpointSetOf(entry)?.delete(entry);
+      this.#setSize(entry, 0);
+      this.#baseBytes -= entry.baseBytes;
     }
+    const keptTrims = trims.filter(({ range, missedBy }) => missedBy === null || isPinned('task', range, missedBy));
+    trims.splice(0, trims.length, ...keptTrims);
+    const isDone = entries.size + trims.length === 0 && !this.#dirty.has(partition) && writing === null;
+    // Compares identity, because this partition may already have been replaced by a new object of the same name.
+    if (isDone && this.#partitions.get(partition.name) === partition) this.#partitions.delete(partition.name);
   }
 
   #setSize(entry: Entry, bytes: number): void {

@@ -117,7 +117,7 @@ export class CassandraStore implements AuditableStore {
    */
   async read<T extends Table>(table: T, keys: readonly KeyOf<T>[]): Promise<readonly (Rows[T] | null)[]> {
     if (!this.#mayRead(table)) await this.#untilReadable(table);
-    return this.#buffer.during(async () => {
+    return this.#buffer.during(table, keys, async () => {
       const stored = new Map<string, Row | null>();
       for (;;) {
         // The buffer may evict a written row during the fetch. The next iteration then fetches that row too.
@@ -165,7 +165,7 @@ export class CassandraStore implements AuditableStore {
     endId: number,
     columns?: readonly string[],
   ): Promise<readonly Row[]> {
-    return this.#buffer.during(async () => {
+    return this.#buffer.during('task', [{ topic }], async () => {
       const segments: RangeRead[] = [];
       const found = () => segments.flatMap((segment) => segment.rows());
       for (let next = id; ; ) {
@@ -186,7 +186,7 @@ export class CassandraStore implements AuditableStore {
 
   readonly readDelayed = async (from: KeyOf<'delayed'>, limit: number, onlyHeads = false): Promise<DelayedPage> => {
     if (!this.#mayRead('delayed')) await this.#untilReadable('delayed');
-    return this.#buffer.during(async () => {
+    return this.#buffer.during('delayed', [from], async () => {
       const read = this.#rangeRead('delayed', '>=', from);
       await read.fetch(limit, onlyHeads ? HEAD_COLUMNS.delayed : undefined);
       const rows = read.rows() as readonly Rows['delayed'][];
@@ -205,7 +205,7 @@ export class CassandraStore implements AuditableStore {
   }
 
   readActive(shard: number, lanes: readonly number[], from: string, limit: number): Promise<ActivePage> {
-    return this.#buffer.during(async () => {
+    return this.#buffer.during('checkpoint', null, async () => {
       const pages = await Promise.all(lanes.map((lane) => this.#keyspace.indexes.active(shard, lane, from, limit)));
       const entries = [...this.#buffer.checkpointsOf(shard)]
         .filter(({ lane, topic }) => lane !== null && lanes.includes(lane) && compareNames(topic, from) >= 0)
@@ -216,7 +216,7 @@ export class CassandraStore implements AuditableStore {
   }
 
   readTimers(shard: number, from: TimerEntry, limit: number): Promise<TimerPage> {
-    return this.#buffer.during(async () => {
+    return this.#buffer.during('checkpoint', null, async () => {
       const { entries, next } = await this.#keyspace.indexes.timers(shard, from, limit);
       const unwritten = [...this.#buffer.checkpointsOf(shard)]
         .flatMap(({ timerAt, topic }) => (timerAt === null ? [] : { timerAt, topic }))
@@ -226,23 +226,22 @@ export class CassandraStore implements AuditableStore {
     });
   }
 
-  /** Reads at most `limit` rows of one partition. */
-  #range<T extends Table>(
+  /**
+   * Reads at most `limit` rows of one partition. It may have to skip a million deleted rows, so each page has its own
+   * pin. One long pin would hold up the hand-over of a shard.
+   */
+  async #range<T extends Table>(
     table: T,
     operator: '>=' | '>',
     key: object | null,
     limit: number,
     isPastEnd?: (key: KeyOf<T>) => boolean,
   ): Promise<readonly Row[]> {
-    return this.#buffer.during(async () => {
-      const read = this.#rangeRead(table, operator, key);
-      for (;;) {
-        await read.fetch(limit);
-        const rows = read.rows();
-        if (read.isEnd || rows.length >= limit || isPastEnd?.(read.last as object as KeyOf<T>))
-          return rows.slice(0, limit);
-      }
-    });
+    const [read, rows] = [this.#rangeRead(table, operator, key), [] as Row[]];
+    const nextPage = () => read.fetch(limit).then(() => read.take());
+    do rows.push(...(await this.#buffer.during(table, key && [key], nextPage)));
+    while (!read.isEnd && rows.length < limit && !isPastEnd?.(read.last as object as KeyOf<T>));
+    return rows.slice(0, limit);
   }
 
   #rangeRead(table: Table, operator: '>=' | '>', key: object | null): RangeRead {

@@ -39,7 +39,7 @@ export class TokenRangeWalk implements CheckpointWalk {
   }
 
   unindexed(logs: readonly Key[]): Promise<readonly CheckpointRow[]> {
-    return this.#buffer.during(async () => {
+    return this.#buffer.during('checkpoint', logs, async () => {
       const rows = (await this.#store.read('checkpoint', logs)).filter((row) => row !== null);
       const missing = await this.#keyspace.indexes.missing(rows.filter((row) => this.#isWritten(row)));
       return missing.filter((row) => this.#isWritten(row));
@@ -61,7 +61,7 @@ export class TokenRangeWalk implements CheckpointWalk {
    * a fenced server cannot make it.
    */
   reindex(log: Key): Promise<void> {
-    return this.#buffer.during(async () => {
+    return this.#buffer.during('checkpoint', [log], async () => {
       const [stored] = await this.#store.read('checkpoint', [log]);
       const row = (this.#buffer.find('checkpoint', log) ?? stored) as CheckpointRow | null;
       if (this.#store.owns?.(shardOfRow('checkpoint', log, this.#keyspace.shards)) === false)

@@ -440,7 +440,7 @@ export const MUTANTS: readonly Mutant[] = [
   one(
     'written-row-forgotten',
     'the cache evicts a written row that a read in flight may have missed',
-    ' || entry.missedBy >= oldest',
+    'if (isPinned(entry.table, entry.key, entry.missedBy)) continue;',
     '',
     { test: 'test/cassandra/row-buffer.test.ts' },
   ),

@@ -1,0 +1,57 @@
+/**
+ * A read may fetch a row from the tables just before the write-behind replaces it. So each running read has a *pin*,
+ * which keeps the newer row in the row buffer. A pin covers only the topics that the read asks for. Otherwise one slow
+ * read would fill the buffer with the rows of all tenants (Q10).
+ */
+import type { KeyOf, Table } from '../tables.ts';
+import { layoutOf } from './partition-layout.ts';
+import type { Partition } from './row-buffer-entries.ts';
+
+export interface Pin {
+  /** The sequence number of the read. */
+  readonly index: number;
+  readonly scopes: ReadonlySet<string>;
+  /** The partitions to evict when the read ends. */
+  readonly kept: Set<Partition>;
+}
+
+/** The scope of a whole table. No topic has such a name. */
+const wholeTable = (table: Table): string => `*${table}`;
+
+const scopeOf = (table: Table, key: object): string =>
+  layoutOf(table).partition[0] === 'topic' ? (key as KeyOf<'topic'>).topic : wholeTable(table);
+
+export class ReadPins {
+  /** The sequence number of the latest read. */
+  last = 0;
+  /** The pins of each topic or table, the oldest first. */
+  readonly #byScope = new Map<string, Pin[]>();
+
+  /** @param keys the rows that the read asks for. Null: any row of the table */
+  add(table: Table, keys: readonly object[] | null): Pin {
+    const scopes = new Set(keys?.map((key) => scopeOf(table, key)) ?? [wholeTable(table)]);
+    const pin = { index: ++this.last, scopes, kept: new Set<Partition>() };
+    for (const scope of scopes) {
+      if (!this.#byScope.has(scope)) this.#byScope.set(scope, []);
+      this.#byScope.get(scope)!.push(pin);
+    }
+    return pin;
+  }
+
+  delete(pin: Pin): void {
+    for (const scope of pin.scopes) {
+      const pins = this.#byScope.get(scope)!;
+      if (pins.length === 1) this.#byScope.delete(scope);
+      else pins.splice(pins.indexOf(pin), 1);
+    }
+  }
+
+  /**
+   * Finds a pin that covers a row. It prefers the newest, which is likely to end last.
+   * @param upTo the highest sequence number that counts
+   */
+  find(table: Table, key: object, upTo: number): Pin | undefined {
+    const newestIn = (scope: string) => this.#byScope.get(scope)?.findLast(({ index }) => index <= upTo);
+    return this.#byScope.size === 0 ? undefined : (newestIn(scopeOf(table, key)) ?? newestIn(wholeTable(table)));
+  }
+}
