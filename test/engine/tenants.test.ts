@@ -233,6 +233,16 @@ test('the feeds of one key hold a bounded number of names, and push out no feed 
   expect(feeds.map(({ prefix }) => prefix)).toContain('good/');
 });
 
+test('the unused feeds of many keys push out no feed that a call still needs', async () => {
+  setKnobs({ selections: 12 });
+  const { queue } = await withParkedTopics();
+  for (const digit of '0123456789bc') await queue.lease({ topics: [`${digit}/*`], key: keyOf(digit) });
+  const get = vi.spyOn(FeedCache.prototype, 'get');
+  await queue.lease({ topics: prefixesOf('new/', 5), key: GOOD });
+  const kept = [...(get.mock.contexts[0] as FeedCache).all()].map(({ prefix }) => prefix);
+  expect(kept).toEqual(expect.arrayContaining(namesOf('new/', 5).map((name) => `${name}/`)));
+});
+
 test('callers without a key queue a bounded number of searches, and a stop does not run them', async () => {
   setKnobs({ waitingFeeds: 50 });
   const { server } = await started();

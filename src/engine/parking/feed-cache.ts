@@ -7,7 +7,6 @@
  */
 import { TIERS } from '../../core/bounds.ts';
 import { QueueError } from '../../core/errors.ts';
-import { groupBy } from '../../core/group-by.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { Semaphore } from '../../core/semaphore.ts';
 import { MAX_TOPIC_BYTES } from '../state/memory-budget.ts';
@@ -60,8 +59,11 @@ export class FeedCache {
   of(topic: string): readonly Feed[] {
     const feeds = [...this.#byPrefix.of(topic)];
     if (feeds.length <= KNOBS.feedsPerTopic) return feeds;
-    for (const feed of this.#inOrderOfEviction(feeds, TIERS).slice(0, feeds.length - KNOBS.feedsPerTopic))
-      this.#evict(feed);
+    // Takes from the keys with the most feeds. Each keeps enough for a lease by priority: one feed for each tier.
+    const surplus = this.#oldestFirst(feeds, () => 1)
+      .filter(({ feed, ofKey }) => ofKey > TIERS && feed.stepping === null)
+      .sort((a, b) => b.ofKey - a.ofKey);
+    for (const { feed } of surplus.slice(0, feeds.length - KNOBS.feedsPerTopic)) this.#evict(feed);
     return [...this.#byPrefix.of(topic)];
   }
 
@@ -82,7 +84,11 @@ export class FeedCache {
     this.#growth = 0;
     const idle = [...this.#feeds.values()].filter(({ stepping }) => stepping === null);
     let excess = idle.reduce((sum, feed) => sum + this.sizeOf(feed), -this.#capacity);
-    for (const feed of excess > 0 ? this.#inOrderOfEviction(idle, 0) : []) {
+    if (excess <= 0) return;
+    const oldestFirst = this.#oldestFirst(idle, this.sizeOf);
+    // Begins with the API keys that hold over half of the cache, so that they push out no feed of another key.
+    const overShare = oldestFirst.filter(({ feed, ofKey }) => this.#shareOf.has(feed) && ofKey > this.#capacity / 2);
+    for (const { feed } of new Set([...overShare, ...oldestFirst])) {
       if (excess <= 0) return;
       excess -= this.sizeOf(feed);
       this.#evict(feed);
@@ -90,9 +96,8 @@ export class FeedCache {
   }
 
   /** Counts a feed's names. Even an empty feed has a size, so at most `KNOBS.selections` feeds fit. */
-  sizeOf({ line, newcomers }: Feed): number {
-    return Math.max(line.size + newcomers.size, this.#capacity / KNOBS.selections);
-  }
+  readonly sizeOf = ({ line, newcomers }: Feed): number =>
+    Math.max(line.size + newcomers.size, this.#capacity / KNOBS.selections);
 
   /** Runs a step of a feed when both its API key and the server have a free slot. So one key cannot take all slots. */
   run(feed: Feed, step: () => Promise<void>): Promise<void> {
@@ -126,19 +131,18 @@ export class FeedCache {
     return feed;
   }
 
-  /**
-   * Sorts the feeds that are not reading, the first to evict first. Each API key keeps its most recently used feeds
-   * longest, so one key's many feeds do not push out the few of another.
-   * @param kept how many feeds of each key to leave out. A lease by priority needs one for each tier
-   */
-  #inOrderOfEviction(feeds: readonly Feed[], kept: number): readonly Feed[] {
-    const newestFirst = feeds.toSorted((a, b) => this.#usedAt.get(b)! - this.#usedAt.get(a)!);
-    const byKey = groupBy(newestFirst, (feed) => this.#shareOf.get(feed)?.key ?? '');
-    const ranked = [...byKey.values()].flatMap((own) => own.map((feed, rank) => ({ feed, rank })));
-    return ranked
-      .reverse()
-      .sort((a, b) => b.rank - a.rank)
-      .flatMap(({ feed, rank }) => (feed.stepping === null && rank >= kept ? feed : []));
+  /** Sorts feeds, the least recently used first. @returns each with the size of its API key's feeds from there on */
+  #oldestFirst(feeds: readonly Feed[], sizeOf: (feed: Feed) => number): { feed: Feed; ofKey: number }[] {
+    const sizes = new Map<KeyShare | undefined, number>();
+    const withSize = (feed: Feed) => {
+      const share = this.#shareOf.get(feed);
+      sizes.set(share, (sizes.get(share) ?? 0) + sizeOf(feed));
+      return { feed, ofKey: sizes.get(share)! };
+    };
+    return feeds
+      .toSorted((a, b) => this.#usedAt.get(b)! - this.#usedAt.get(a)!)
+      .map(withSize)
+      .reverse();
   }
 
   #evict(feed: Feed): void {

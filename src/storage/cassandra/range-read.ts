@@ -16,9 +16,9 @@ export class RangeRead {
   readonly #reader: TableReader;
   readonly #buffer: RowBuffer;
   readonly #table: Table;
-  #operator: '>=' | '>';
-  #from: object | null;
-  #stored: Row[] = [];
+  readonly #operator: '>=' | '>';
+  readonly #from: object | null;
+  readonly #stored: Row[] = [];
   #wasPageEmpty = false;
 
   /** @param from null: from the beginning */
@@ -66,13 +66,6 @@ export class RangeRead {
       .filter((key) => !partition.trims.some(({ range }) => isWithin(range, { table, key })))
       .map((row) => this.#reader.checkContent(table, row))
       .sort((a, b) => compareRows(table, a, b));
-  }
-
-  /** Like `rows`, but later calls leave these rows out. So the next `fetch` may run in another `RowBuffer.during`. */
-  take(): readonly Row[] {
-    const rows = this.rows();
-    [this.#operator, this.#from, this.#stored] = ['>', this.last, []];
-    return rows;
   }
 
   #covers(key: object): boolean {
