@@ -46,6 +46,8 @@ export const KNOBS = {
   indexPageTopics: 200,
   /** The number of prefixes whose reads from a remote store begin in one step. A lease call can name 8,000. */
   prefixesPerStep: 64,
+  /** Roughly how many prefixes the topics in one decision of an enqueue may have. One call can have 8,000. */
+  prefixesPerEnqueue: 2_000,
   /**
    * When a lease call finds too few ready topics, each feed may make this many parked topics ready. A feed searches one
    * prefix for parked topics (`prefix-feed.ts`).

@@ -307,6 +307,7 @@ export class Engine {
    * steps, each with its own decision and commit.
    * @param decide returns one result for each item of a step. `earlier` has the results of all items before the step
    * @param shouldRetry is asked after a step has failed. It must return true only a bounded number of times
+   * @param maxItems the most items in one step
    * @throws the errors of `execute` for the first step. If a later step fails, QueueError `outcome-unknown`, because
    * the earlier steps are durable
    */
@@ -314,9 +315,10 @@ export class Engine {
     items: readonly I[],
     decide: (step: readonly I[], earlier: readonly R[]) => readonly R[],
     shouldRetry?: (error: unknown) => boolean,
+    maxItems = items.length,
   ): Promise<R[]> {
     const results: R[] = [];
-    let size = items.length;
+    let size = maxItems;
     do {
       const offset = results.length;
       const step = items.slice(offset, offset + size);

@@ -21,6 +21,16 @@ test('the names of topics and of their prefixes count towards the size of a comm
   await queue.stop();
 });
 
+test('an enqueue into topics with very many prefixes goes in steps, and its retry stores nothing', async () => {
+  const { queue, largestCommit } = await start();
+  const tasks = Array.from({ length: 1_000 }, (_, at) => ({ topic: `${at}/a/b/c/d/e/f/g/t`, payload: 1 }));
+  const options = { producer: { id: 'p', sequence: 0 } };
+  const results = await queue.enqueueMany(tasks, options);
+  expect(largestCommit()).toBeLessThan(3_000);
+  expect(await queue.enqueueMany(tasks, options)).toEqual(results);
+  await queue.stop();
+});
+
 test('long polls that wake together are spread over several commits', async () => {
   const { server, queue, largestCommit } = await start();
   await queue.pause('t');

@@ -10,11 +10,13 @@ import { MESSAGE_ID_BYTES } from '../../core/bounds.ts';
 import { QueueError } from '../../core/errors.ts';
 import { checkFields } from '../../core/fields.ts';
 import { jsonText, type Payload } from '../../core/json.ts';
+import { KNOBS } from '../../core/knobs.ts';
 import { messageIdKey, shardOf } from '../../core/message-keys.ts';
 import { checkTopic } from '../../core/names.ts';
 import { faultsOf } from '../damaged-topics.ts';
 import type { Engine } from '../engine.ts';
 import { forAll } from '../state/cache-miss.ts';
+import { prefixesOf } from '../state/prefixes.ts';
 import { damageError } from '../state/state.ts';
 import { type Checked, check, checkRetry, countResults, enqueueOne, hasNoRoom } from './enqueue.ts';
 import { checksumOf, Receipt, receiptName } from './receipts.ts';
@@ -80,7 +82,7 @@ export async function enqueueMany(
   const decideStep = (step: readonly Item[], earlier: readonly Answer[]): readonly Answer[] => {
     // Each step overwrites the producer's receipts. So the new receipts must cover the items of all earlier steps too.
     const covered = items.slice(0, earlier.length + step.length);
-    const receipts = load(engine, covered, faults, name, now);
+    const receipts = load(engine, step, covered, faults, name, now);
     const fullTopics = new Set<string>();
     const answerOf = (item: Item, at: number): Answer => {
       const { topic, input, position } = item;
@@ -101,13 +103,19 @@ export async function enqueueMany(
     for (const receipt of receipts.values()) receipt.save(isStoreFull ?? false);
     return answers.slice(earlier.length);
   };
-  const answers = await engine.executeInSteps(items, decideStep, addFaults);
+  const answers = await engine.executeInSteps(items, decideStep, addFaults, itemsPerStep(items));
   for (const [at, { index }] of items.entries()) results[index] = answers[at]!.result;
   countResults(
     engine.counters,
     answers.filter(({ isRepeat }) => !isRepeat).map(({ result }) => result),
   );
   return results;
+}
+
+/** Splits a call whose topics have very many prefixes, because each prefix has a row of counts to load and write (Q10). */
+function itemsPerStep(items: readonly Item[]): number {
+  const prefixes = new Set([...new Set(items.map(({ topic }) => topic))].flatMap(prefixesOf));
+  return Math.ceil(items.length / Math.max(1, Math.round(prefixes.size / KNOBS.prefixesPerEnqueue)));
 }
 
 function itemOf(task: TopicTask, index: number, position: number, shards: number): Item | QueueError {
@@ -122,13 +130,15 @@ function itemOf(task: TopicTask, index: number, position: number, shards: number
 }
 
 /**
- * Asks for the topics, message ids and receipts of a call together, so that one round of reads fetches them.
+ * Asks for the topics, message ids and receipts of a step together, so that one round of reads fetches them.
+ * @param covered the items of this step and all earlier ones
  * @returns the receipts by shard. Empty: the call has no producer
  * @throws CacheMiss
  */
 function load(
   { state }: Engine,
   items: readonly Item[],
+  covered: readonly Item[],
   faults: ReadonlyMap<string, string>,
   name: string | null,
   now: number,
@@ -139,7 +149,7 @@ function load(
       ? [{ topic, key: messageIdKey(messageId) }]
       : [],
   );
-  const shards = name === null ? [] : [...new Set(items.map(({ shard }) => shard))];
+  const shards = name === null ? [] : [...new Set(covered.map(({ shard }) => shard))];
   const reads = [
     () => forAll([...new Set(items.map(({ topic }) => topic))], (topic) => state.topic(topic)),
     () => state.need('message', messages),

@@ -100,6 +100,7 @@ const SMALL: Readonly<Record<keyof Knobs, readonly number[]>> = {
   stepsPerSlice: [2, 5],
   skippedRows: [1, 3],
   prefixesPerStep: [2, 4],
+  prefixesPerEnqueue: [1, 2],
   lookaheadRows: [2, 5],
   lookaheadTopics: [2, 3],
   pinnedBytes: [100_000, 1_000_000],
