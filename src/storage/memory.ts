@@ -15,7 +15,9 @@ import {
 import {
   type Change,
   FencedError,
+  type Page,
   type Paged,
+  pageOf,
   StoreDamagedError,
   StoreUnavailableError,
   type TrimmedRange,
@@ -197,8 +199,8 @@ export class MemoryStore implements AuditableStore {
     return this.#tables.timers(from, limit);
   }
 
-  readPage<T extends Paged>(table: T, after: KeyOf<T> | null, limit: number): Promise<readonly Rows[T][]> {
-    return this.scan(table, after, limit);
+  async readPage<T extends Paged>(table: T, after: KeyOf<T> | null, limit: number): Promise<Page<T>> {
+    return pageOf(await this.scan(table, after, limit), limit);
   }
 
   async scan<T extends Table>(table: T, after: KeyOf<T> | null, limit: number): Promise<readonly Rows[T][]> {

@@ -57,6 +57,12 @@ export interface DelayedPage {
   readonly next: KeyOf<'delayed'> | null;
 }
 
+export interface Page<T extends Paged> {
+  readonly rows: readonly Rows[T][];
+  /** The next page begins after this key. Null: this page is the last one. */
+  readonly last: KeyOf<T> | null;
+}
+
 export interface Store extends Indexes {
   /** The name of the store in messages and on the status page. It has no secrets. */
   readonly description: string;
@@ -124,17 +130,11 @@ export interface Store extends Indexes {
     | undefined;
 
   /**
-   * Reads one page of a table, in the store's order. Fewer than `limit` rows mean the end.
-   * @param after the last row of the previous page. Null: the first page
-   * @param isPastEnd whether a key lies beyond the rows that the caller needs. It lets a driver stop skipping deleted
-   * rows early. The page may still include rows beyond that end
+   * Reads at most `limit` rows of a table, in the store's order. The work is bounded, so a page may be short or empty
+   * where many rows were deleted.
+   * @param after `last` of the previous page. Null: the first page
    */
-  readPage<T extends Paged>(
-    table: T,
-    after: KeyOf<T> | null,
-    limit: number,
-    isPastEnd?: (key: KeyOf<T>) => boolean,
-  ): Promise<readonly Rows[T][]>;
+  readPage<T extends Paged>(table: T, after: KeyOf<T> | null, limit: number): Promise<Page<T>>;
 
   /**
    * Stores all changes or none. Each row may occur only once, with its final state. An empty commit is an ordering
@@ -177,6 +177,12 @@ export async function delayedPage(store: Store, from: KeyOf<'delayed'>, limit: n
   return { rows, next: rows.length < limit ? null : delayedAfter(rows.at(-1)!) };
 }
 
+/** Makes a page from the result of a read with this limit. */
+export const pageOf = <T extends Paged>(rows: readonly Rows[T][], limit: number): Page<T> => ({
+  rows,
+  last: rows.length < limit ? null : (rows.at(-1) as KeyOf<T>),
+});
+
 /** Yields all pages of `readPage`. */
 export async function* pagesOf<T extends Paged>(
   store: Pick<Store, 'readPage' | 'shards'>,
@@ -184,10 +190,10 @@ export async function* pagesOf<T extends Paged>(
 ): AsyncGenerator<readonly Rows[T][]> {
   const limit = table === 'schedule' ? KNOBS.schedulePageRows : store.shards > 1 ? KNOBS.sharedPageRows : 1_000;
   for (let after: KeyOf<T> | null = null; ; ) {
-    const page: readonly Rows[T][] = await store.readPage(table, after, limit);
-    yield page;
-    if (page.length < limit) return;
-    after = page.at(-1) as KeyOf<T>;
+    const { rows, last }: Page<T> = await store.readPage(table, after, limit);
+    yield rows;
+    if (last === null) return;
+    after = last;
   }
 }
 

@@ -1,11 +1,11 @@
-import { expect, onTestFinished, test, vi } from 'vitest';
-import { RowBuffer } from '../../src/storage/cassandra/row-buffer.ts';
+import { expect, test, vi } from 'vitest';
+import { pagesOf } from '../../src/storage/store.ts';
 import { log, put, task } from '../storage/rows.ts';
 import { memoryKeyspace } from './memory-keyspace.ts';
 
-test('a page stops at the end of its range, and walks no deleted rows beyond it', async () => {
+test('a page walks a bounded number of deleted rows (Q10)', async () => {
   const { store, data } = await memoryKeyspace();
-  const keys = Array.from({ length: 500 }, (_, index) => ({ id: `z/${index}`, version: 1, value: '{}' }));
+  const keys = Array.from({ length: 3_000 }, (_, index) => ({ id: `z/${index}`, version: 1, value: '{}' }));
   await store.commit(
     keys.map((before) => ({ table: 'apiKey', before, after: null })),
     [],
@@ -13,11 +13,11 @@ test('a page stops at the end of its range, and walks no deleted rows beyond it'
   // A scan first waits until the tables have all rows.
   await store.scan('apiKey', null, 1);
   const reads = vi.spyOn(data, 'readRange');
-  expect(await store.readPage('apiKey', { id: 'a/' }, 10, ({ id }) => !id.startsWith('a/'))).toEqual([]);
-  expect(reads).toHaveBeenCalledOnce();
+  expect(await store.readPage('apiKey', null, 10)).toMatchObject({ rows: [], last: { id: expect.any(String) } });
+  expect(reads).toHaveBeenCalledTimes(3);
 });
 
-test('a page passes thousands of deleted rows in a few reads, and misses no row between them', async () => {
+test('pages pass thousands of deleted rows in a few reads, and miss no row between them', async () => {
   const { store, data } = await memoryKeyspace();
   const keys = Array.from({ length: 3_000 }, (_, index) => ({ id: `${1_000 + index}`, version: 1, value: '{}' }));
   const live = [11, 500, 501, 2_999].map((index) => keys[index]!);
@@ -30,12 +30,10 @@ test('a page passes thousands of deleted rows in a few reads, and misses no row 
   );
   await store.scan('apiKey', null, 1);
   const reads = vi.spyOn(data, 'readRange');
-  const pins = vi.spyOn(RowBuffer.prototype, 'during');
-  onTestFinished(() => pins.mockRestore());
-  expect(await store.readPage('apiKey', null, 10)).toEqual(live);
+  const found = [];
+  for await (const page of pagesOf(store, 'apiKey')) found.push(...page);
+  expect(found).toEqual(live);
   expect(reads.mock.calls.length).toBeLessThan(20);
-  // A pin covers at most one skip and one page.
-  expect(2 * pins.mock.calls.length).toBeGreaterThanOrEqual(reads.mock.calls.length);
 });
 
 test('a read of a range of ids walks no trimmed segments beyond it', async () => {

@@ -53,7 +53,7 @@ test('a server finds a row that reaches the tables after the version', async () 
 
 const PAUSED = { ...FREE_SLOT, slot: 1, version: 1, incarnation: 1, prefix: 'p/*', settings: '{"paused":true}' };
 const prefixesIn = async (store: MemoryStore) =>
-  (await store.readPage('prefix', PREFIXES_VERSION, 100)).map(({ prefix }) => prefix);
+  (await store.readPage('prefix', PREFIXES_VERSION, 100)).rows.map(({ prefix }) => prefix);
 
 test('Q10: a tenant can configure any number of prefixes in turn, also across restarts', async () => {
   const smallHeap = { topicBytes: 256 * 1024 };
@@ -120,7 +120,10 @@ test('a refresh finds a change that has the same version as one that was rolled 
   const [changes] = commit.mock.calls[0]!;
   // Reads see the commit in flight.
   vi.spyOn(store, 'read').mockResolvedValueOnce([{ ...FREE_SLOT, ...PREFIXES_VERSION, version: 1 }]);
-  vi.spyOn(store, 'readPage').mockResolvedValueOnce(changes.map(({ after }) => after as PrefixRow));
+  vi.spyOn(store, 'readPage').mockResolvedValueOnce({
+    rows: changes.map(({ after }) => after as PrefixRow),
+    last: null,
+  });
   await queue.refreshPrefixes(silentLogger);
   refusal.reject(new StoreUnavailableError('no quorum'));
   await expect(configuring).rejects.toMatchObject({ code: 'store-unavailable' });

@@ -39,7 +39,7 @@ import {
   stateOf,
 } from '../../core/schedule.ts';
 import type { TopicSettings } from '../../core/settings.ts';
-import { pagesOf } from '../../storage/store.ts';
+import { type Page, pagesOf } from '../../storage/store.ts';
 import type { KeyOf } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
 import { withDecoding, withReserved } from '../state/read-budget.ts';
@@ -113,16 +113,16 @@ export async function schedules(engine: Engine, request: FullArgs<'schedules'>[0
   // Reads the schedule whose name equals the prefix separately, because `readPage` begins only after that name.
   const first = await engine.execute(() => (isAtStart ? engine.state.get('schedule', { name: prefix }) : null));
   const page: ScheduleSummary[] = first === null ? [] : [summaryOf(first)];
-  for (let isMore = isAtStart || after.startsWith(prefix); isMore && page.length < limit; ) {
+  let from: KeyOf<'schedule'> | null = { name: isAtStart ? prefix : after };
+  while (from !== null && !isOutside(from) && page.length < limit) {
     await engine.topicScan.checkedPause(prefix);
     const perStep = Math.ceil((KNOBS.schedulePageRows * engine.steps.rows) / KNOBS.stepRows);
     const count = Math.min(perStep, limit - page.length);
-    const name = page.at(-1)?.name ?? (isAtStart ? prefix : after);
-    const read = () => engine.store.readPage('schedule', name === '' ? null : { name }, count, isOutside);
-    const rows = await withReserved(engine.loader.budget.rows, prefix || after, count * PAYLOAD_BYTES, read);
-    const inside = rows.filter((row) => !isOutside(row));
-    page.push(...inside.map(summaryOf));
-    isMore = inside.length === count;
+    const start: KeyOf<'schedule'> | null = from.name === '' ? null : from;
+    const read = (): Promise<Page<'schedule'>> => engine.store.readPage('schedule', start, count);
+    const { rows, last } = await withReserved(engine.loader.budget.rows, prefix || after, count * PAYLOAD_BYTES, read);
+    page.push(...rows.filter((row) => !isOutside(row)).map(summaryOf));
+    from = last && { name: last.name };
   }
   return page.length < limit ? { schedules: page } : { schedules: page, after: page.at(-1)!.name };
 }

@@ -24,6 +24,7 @@ import {
   type Change,
   type DelayedPage,
   delayedAfter,
+  type Page,
   type Paged,
   StoreUnavailableError,
   type TrimmedRange,
@@ -143,7 +144,7 @@ export class CassandraStore implements AuditableStore {
   ): Promise<readonly Rows[T][]> {
     if (!this.#mayRead(table)) await this.#untilReadable(table);
     if (table === 'task') return (await this.#tasks(from as KeyOf<'task'>, limit, endId)) as readonly Rows[T][];
-    return (await this.#range(table, '>=', from, limit)) as readonly Rows[T][];
+    return (await this.#range(table, from, limit)) as readonly Rows[T][];
   }
 
   #mayRead(table: Table): boolean {
@@ -195,13 +196,18 @@ export class CassandraStore implements AuditableStore {
     });
   };
 
-  async readPage<T extends Paged>(
-    table: T,
-    after: KeyOf<T> | null,
-    limit: number,
-    isPastEnd?: (key: KeyOf<T>) => boolean,
-  ): Promise<readonly Rows[T][]> {
-    return (await this.#range(table, '>', after, limit, isPastEnd)) as unknown as readonly Rows[T][];
+  readPage<T extends Paged>(table: T, after: KeyOf<T> | null, limit: number): Promise<Page<T>> {
+    return this.#buffer.during(table, null, async () => {
+      const read = this.#rangeRead(table, '>', after);
+      await read.fetch(limit);
+      // A fetch after an empty page skips a long run of deleted rows.
+      if (!read.isEnd && read.rows().length === 0) await read.fetch(limit);
+      const rows = read.rows() as unknown as readonly Rows[T][];
+      return {
+        rows: rows.slice(0, limit),
+        last: (rows.length > limit ? rows[limit - 1] : read.last) as KeyOf<T> | null,
+      };
+    });
   }
 
   readActive(shard: number, lanes: readonly number[], from: string, limit: number): Promise<ActivePage> {
@@ -226,22 +232,16 @@ export class CassandraStore implements AuditableStore {
     });
   }
 
-  /**
-   * Reads at most `limit` rows of one partition. It may have to skip a million deleted rows, so each page has its own
-   * pin. One long pin would hold up the hand-over of a shard.
-   */
-  async #range<T extends Table>(
-    table: T,
-    operator: '>=' | '>',
-    key: object | null,
-    limit: number,
-    isPastEnd?: (key: KeyOf<T>) => boolean,
-  ): Promise<readonly Row[]> {
-    const [read, rows] = [this.#rangeRead(table, operator, key), [] as Row[]];
-    const nextPage = () => read.fetch(limit).then(() => read.take());
-    do rows.push(...(await this.#buffer.during(table, key && [key], nextPage)));
-    while (!read.isEnd && rows.length < limit && !isPastEnd?.(read.last as object as KeyOf<T>));
-    return rows.slice(0, limit);
+  /** Reads at most `limit` rows of one partition, starting at a key. */
+  #range(table: Table, from: object, limit: number): Promise<readonly Row[]> {
+    return this.#buffer.during(table, [from], async () => {
+      const read = this.#rangeRead(table, '>=', from);
+      for (;;) {
+        await read.fetch(limit);
+        const rows = read.rows();
+        if (read.isEnd || rows.length >= limit) return rows.slice(0, limit);
+      }
+    });
   }
 
   #rangeRead(table: Table, operator: '>=' | '>', key: object | null): RangeRead {
@@ -260,7 +260,7 @@ export class CassandraStore implements AuditableStore {
 
   async readSegment(from: KeyOf<'task'>, limit: number): Promise<readonly Rows['task'][]> {
     if (!this.#mayRead('task')) await this.#untilReadable('task');
-    return (await this.#range('task', '>=', from, limit)) as readonly Rows['task'][];
+    return (await this.#range('task', from, limit)) as readonly Rows['task'][];
   }
 
   async *logsOfTasks(): AsyncGenerator<LogOfTasks> {

@@ -11,7 +11,9 @@ import {
   type Change,
   type FittedTrim,
   OutcomeUnknownError,
+  type Page,
   type Paged,
+  pageOf,
   type StoreFile,
   StoreUnavailableError,
   type TrimmedRange,
@@ -243,8 +245,8 @@ export class SqliteStore implements AuditableStore, Writes {
     return this.#guarded(() => this.#indexes.timers(from, limit));
   }
 
-  readPage<T extends Paged>(table: T, after: KeyOf<T> | null, limit: number): Promise<readonly Rows[T][]> {
-    return this.scan(table, after, limit);
+  async readPage<T extends Paged>(table: T, after: KeyOf<T> | null, limit: number): Promise<Page<T>> {
+    return pageOf(await this.scan(table, after, limit), limit);
   }
 
   scan<T extends Table>(table: T, after: KeyOf<T> | null, limit: number): Promise<readonly Rows[T][]> {

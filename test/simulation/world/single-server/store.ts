@@ -10,7 +10,9 @@ import type { ActivePage, TimerEntry, TimerPage } from '../../../../src/storage/
 import { MemoryTables } from '../../../../src/storage/memory.ts';
 import {
   type Change,
+  type Page,
   type Paged,
+  pageOf,
   type Store,
   StoreUnavailableError,
   type TrimmedRange,
@@ -145,9 +147,9 @@ export class SimulatedStore implements Store {
     return this.#read(`readRange ${table}`, () => tables.from(table, from, limit) as readonly Rows[T][]);
   }
 
-  readPage<T extends Paged>(table: T, after: KeyOf<T> | null, limit: number): Promise<readonly Rows[T][]> {
+  readPage<T extends Paged>(table: T, after: KeyOf<T> | null, limit: number): Promise<Page<T>> {
     const { tables } = this.#database;
-    return this.#read(`readPage ${table}`, () => tables.page(table, after, limit) as readonly Rows[T][]);
+    return this.#read(`readPage ${table}`, () => pageOf(tables.page(table, after, limit) as readonly Rows[T][], limit));
   }
 
   readActive(_shard: number, lanes: readonly number[], from: string, limit: number): Promise<ActivePage> {
