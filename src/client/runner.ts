@@ -34,8 +34,6 @@ export const eachBatch =
       const rule = `nothing, or an array with a result or an Error for each of the ${tasks.length} tasks`;
       throw finishedBadly(invalid('/outcomes', values, rule, 'tasks.map(() => null)'));
     }
-    const isOfAllSettled = values.some((value) => value && read(value, 'status') === 'fulfilled');
-    const entryOutcomeOf = (value: unknown): Outcome => rejectionOf(value, isOfAllSettled) ?? outcomeOf(value);
     if (!values.some((value) => value && typeof read(value, 'then') === 'function'))
       return Array.from(values, entryOutcomeOf);
     // Settles each task as soon as its own promise ends, so that it cannot time out while waiting for a slower task.
@@ -63,15 +61,17 @@ const isEndOfAttempt = (error: unknown): boolean =>
 
 const outcomeOf = (value: unknown): Outcome => (isError(value) ? { error: value } : { result: value });
 
+const entryOutcomeOf = (value: unknown): Outcome => rejectionOf(value) ?? outcomeOf(value);
+
 /**
  * Returns the failure in a rejected entry of `Promise.allSettled`, or null. Without this check, the entry would count
- * as a result, and complete the failed task. A handler's own result can have the same shape, so the reason must look
- * like an error, unless `isOfAllSettled` is set.
+ * as a result, and complete the failed task. A handler's own result can have the same shape, so the reason must have
+ * a `message`, as an error has.
  */
-function rejectionOf(value: unknown, isOfAllSettled: boolean): Outcome | null {
+function rejectionOf(value: unknown): Outcome | null {
   if (!value || read(value, 'status') !== 'rejected') return null;
   const error = read(value, 'reason');
-  return isOfAllSettled || typeof read(error, 'message') === 'string' ? { error } : null;
+  return typeof read(error, 'message') === 'string' ? { error } : null;
 }
 
 /** The parts of a subscriber that its runner uses. */

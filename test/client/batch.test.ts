@@ -69,25 +69,15 @@ it.each([
 });
 
 it('a rejection from Promise.allSettled fails its task', async ({ client, queue }) => {
-  await queue.enqueue('t', tasksOf(2, { maxAttempts: 1 }));
+  await queue.enqueue('t', tasksOf(3, { maxAttempts: 1 }));
+  const rejections = () => [new Error('down'), { message: 'plain' }].map((reason) => Promise.reject(reason));
   const verdict = { status: 'rejected', reason: 'no credit' };
-  void client
-    .subscriber('t')
-    .runBatch(async () => [...(await Promise.allSettled([Promise.reject(new Error('down'))])), verdict]);
+  void client.subscriber('t').runBatch(async () => [...(await Promise.allSettled(rejections())), verdict]);
   expect(await outcomesIn(queue)).toEqual([
     ['dead', 1, 'down'],
+    ['dead', 1, expect.stringContaining('plain')],
     ['done', 1, verdict],
   ]);
-});
-
-it.each([
-  ['an object with a message', [{ message: 'down' }], ['dead']],
-  ['any reason, beside a fulfilled entry', ['down', null], ['dead', 'done']],
-])('Promise.allSettled fails a task that rejects with %s', async (_, reasons, states) => {
-  const { client, queue } = await startWorld();
-  await queue.enqueue('t', tasksOf(reasons.length, { maxAttempts: 1 }));
-  void client.subscriber('t').runBatch(() => Promise.allSettled(reasons.map((one) => one && Promise.reject(one))));
-  expect((await outcomesIn(queue)).map(([state]) => state)).toEqual(states);
 });
 
 it('a returned Error fails its task outside of a batch too', async ({ client, queue }) => {
