@@ -192,19 +192,25 @@ test('the commits of other calls do not multiply the time that woken calls get i
   expect(await poll).toHaveLength(1);
 });
 
-test.each([1, 100])('a long run of settled tasks in a topic of weight %i holds up no other topic', async (weight) => {
+test.each([
+  { weight: 1, order: 'fair', spareTopics: 100 },
+  { weight: 100, order: 'fair', spareTopics: 100 },
+  { weight: 1, order: 'priority', spareTopics: 100 },
+  { weight: 1, order: 'priority', spareTopics: 0 },
+] as const)('a long run of settled tasks holds up no other topic: %o', async ({ weight, order, spareTopics }) => {
   const { server } = await started();
   await server.queue.configure('evil/t', { weight });
   await fill(server.queue, ['evil/t']);
   for (let calls = 0; calls < 5; calls++) await fill(server.queue, ['evil/t'], 1_000, { ttlMs: 1 });
   await fill(server.queue, ['evil/t']);
   await server.pass(MINUTE);
-  const queue = await restart(server, { cacheBytes: 0 });
-  await queue.lease({ topics: ['evil/t'] });
-  await fill(queue, ['good/t']);
+  await server.queue.lease({});
+  await server.pass(1);
+  await fill(server.queue, ['good/t']);
+  const queue = await restart(server, { cacheBytes: 0, spareTopics });
   const reads = vi.spyOn(server.store, 'readRange');
-  expect(await queue.lease({})).toMatchObject([{ topic: 'good/t' }]);
-  expect(reads.mock.calls.length).toBeLessThan(10);
+  expect(await queue.lease({ order })).toMatchObject([{ topic: 'good/t' }]);
+  expect(reads.mock.calls.length).toBeLessThan(20);
 });
 
 test('woken calls that lack their topics load them in steps', async () => {

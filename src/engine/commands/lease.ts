@@ -16,7 +16,7 @@ import { formatLeaseToken } from '../../core/lease-token.ts';
 import { aheadWithin, roomInShare } from '../../core/quota.ts';
 import type { TaskRow } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
-import { allowsPrefetch } from '../scheduling/ready-topics.ts';
+import { allowsPrefetch, type Selection } from '../scheduling/ready-topics.ts';
 import { CacheMiss, forAll, type KeysRequest, type LoadRequest } from '../state/cache-miss.ts';
 import { invariant } from '../state/invariants.ts';
 import { byOrder } from '../state/ordered-topics.ts';
@@ -113,10 +113,6 @@ export function lease(engine: Engine, asked: CheckedLease, loads = 0): readonly 
     state.undo.set(topic, 'leaseCalls', topic.leaseCalls + 1);
     if (worker !== null) state.undo.afterDecision(() => scheduler.workers.noteLease(worker, topic.name, call.now));
   }
-  // If ending or skipping tasks has cut the call short, the last such topic loses its round-robin turns. Otherwise it
-  // would stay first, and block the other topics until all those tasks are gone (Q8).
-  if (call.cleaned !== null && (hasCleanedStep(call) || (call.tasks.length === 0 && isFull(call))))
-    feeder.countTurns(request, call.cleaned, call.cleaned.settings.weight);
   state.undo.afterDecision(() => void feeder.fill(request));
   if (call.tasks.length > 0) return call.tasks;
   if (call.cleaned !== null || call.awaitsFeeder || call.hasMetBlocked) return null;
@@ -173,6 +169,15 @@ const isFull = (call: Call): boolean =>
   call.tasks.length + call.expected >= call.request.max || call.bytes >= call.maxBytes || hasCleanedStep(call);
 
 /**
+ * If ending or skipping tasks has cut the call short, the last such topic loses its round-robin turns. Otherwise it
+ * would stay first, and block the other topics until all those tasks are gone (Q8).
+ */
+function chargeCleaning({ feeder }: Engine, call: Call, selection: Selection): void {
+  if (call.cleaned !== null && (hasCleanedStep(call) || (call.tasks.length === 0 && isFull(call))))
+    feeder.countTurns(selection, call.cleaned, call.cleaned.settings.weight);
+}
+
+/**
  * Throws the collected cache misses together, so that one round of reads serves all topics.
  * @returns true if the call must instead end with the tasks that it has
  * @throws CacheMiss
@@ -222,6 +227,7 @@ function takeByTier(engine: Engine, call: Call, width: number): boolean {
       if (isFull(call)) break;
     }
     if (loadOrEnd(call)) break;
+    chargeCleaning(engine, call, selection);
     // Less urgent tasks must not overtake a declined one.
     if (topics.some((topic) => call.shares.get(topic)?.isDeclined)) break;
     // Nor may they overtake the topics beyond `width`, if some of the first ones had only stale tasks.
@@ -258,6 +264,7 @@ function takeInRounds(engine: Engine, call: Call, width: number): boolean {
   }
   for (const { topic, count } of shares)
     if (count > 0) feeder.countTurns(request, topic, Math.ceil(count / tasksPerTurn));
+  chargeCleaning(engine, call, request);
   return topics.length === width;
 }
 
