@@ -8,6 +8,7 @@ import { type Ending, lapsesOf, parseHistory, UNREPORTED, withAttempt } from '..
 import { backoffMs } from '../../core/backoff.ts';
 import { ORDERED_LEASE_TASKS, TIERS } from '../../core/bounds.ts';
 import { KNOBS } from '../../core/knobs.ts';
+import { fnv1a } from '../../core/message-keys.ts';
 import type { TaskRow } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
 import type { Lease } from '../scheduling/lease-index.ts';
@@ -45,25 +46,24 @@ export function lapse(engine: Engine, topic: Topic, row: TaskRow, now: number): 
   const isEarlier = (other: Lease): boolean => (byOrder(other, row) || other.id - row.id) < 0;
   if (topic.settings.ordered && row.era >= topic.era && leasesInOrder(engine, topic).some(isEarlier))
     requeue(engine, row, { ...released(row, LAPSE_REASON, now), leaseId: null }, null, now);
-  else fail(engine, topic, row, timeOutOf(engine, topic, row) ?? lapseOf(engine, topic, row, now), now);
+  else fail(engine, topic, row, failureOf(topic, row, now), now);
 }
 
 /**
- * Returns a `lapsed` failure. After its first lapse, a task is ready at once (Q5). Later lapses have the usual
- * back-off, less the time of the lease. Otherwise an outage that crashes workers would use up all attempts in minutes.
+ * Returns the failure of a lease that has run out. After its first lapse, a task is ready at once. Later lapses have
+ * the usual back-off, less the time of the lease. Otherwise an outage that crashes workers would use up all attempts in
+ * minutes.
  */
-function lapseOf({ env }: Engine, { settings }: Topic, row: TaskRow, now: number): Failure {
-  const backoff = lapsesOf(row.history) === 0 ? 0 : backoffMs(row.attempt, settings, env.random());
-  const leasedMs = Math.max(0, now - row.leasedAt!);
-  return { outcome: 'lapsed', reason: LAPSE_REASON, waitMs: Math.max(0, backoff - leasedMs), byWorker: false };
-}
-
-/** Returns a `timed-out` failure if the lease has reached `maxRunMs`, and otherwise null. */
-function timeOutOf({ env }: Engine, { settings }: Topic, row: TaskRow): Failure | null {
-  if (!endsAtTimeOut(row, settings)) return null;
-  const waitMs = backoffMs(row.attempt, settings, env.random());
-  const reason = `timed out after ${maxRunMsOf(row, settings)} ms${UNREPORTED}`;
-  return { outcome: 'timed-out', reason, waitMs, byWorker: false };
+function failureOf({ settings }: Topic, row: TaskRow, now: number): Failure {
+  // Derives the due time from the row alone, so that it is the same in each run of the decision (`Item.receivedAt`).
+  const backoff = backoffMs(row.attempt, settings, fnv1a(`${row.uid}/${row.attempt}`) / 2 ** 32);
+  const waitSince = (at: number): number => Math.max(0, Math.min(at, now) + backoff - now);
+  if (endsAtTimeOut(row, settings)) {
+    const reason = `timed out after ${maxRunMsOf(row, settings)} ms${UNREPORTED}`;
+    return { outcome: 'timed-out', reason, waitMs: waitSince(row.leaseUntil!), byWorker: false };
+  }
+  const waitMs = lapsesOf(row.history) === 0 ? 0 : waitSince(row.leasedAt!);
+  return { outcome: 'lapsed', reason: LAPSE_REASON, waitMs, byWorker: false };
 }
 
 /** Puts a leased task back without counting its attempt. With a `waitMs` above 0, the task is delayed (a snooze). */
