@@ -45,6 +45,19 @@ test.each([
   expect(step).toHaveBeenCalledTimes(1_001);
 });
 
+test('Q10: the failing keys of one prefix leave a slot for another, and get their slots back', async () => {
+  const step = vi.fn(async (key: string) => (key === 'good' ? null : Promise.reject(new Error('no quorum'))));
+  const { server, job } = jobOf(step);
+  job.add(Array.from({ length: 1_000 }, (_, index) => `evil/${index}`));
+  await server.settle();
+  job.add(['good']);
+  await server.settle();
+  expect(step).toHaveBeenLastCalledWith('good');
+  step.mockReset().mockResolvedValue(null);
+  await server.pass(1_000);
+  expect(step).toHaveBeenCalledTimes(1_000);
+});
+
 test('a key that is added while it runs gets one more run afterwards', async () => {
   const finished = deferred<void>();
   const step = vi.fn(() => finished.promise);

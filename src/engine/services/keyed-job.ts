@@ -53,8 +53,8 @@ export class KeyedJob implements Service, SystemTimer {
   readonly #line = new FairLine<string>();
   /** Running keys. A key maps to true if it was added again while it ran. */
   readonly #running = new Map<string, boolean>();
-  /** The number of running keys below each prefix. */
-  readonly #runningBelow = new Map<string, number>();
+  /** The number of slots that the keys below each prefix hold, also during their back-off. */
+  readonly #slotsBelow = new Map<string, number>();
   /** How often each key has failed in a row. */
   readonly #failures = new Map<string, number>();
   /**
@@ -70,7 +70,10 @@ export class KeyedJob implements Service, SystemTimer {
     this.#job = job;
     this.#env = env;
     this.#warn = warn;
-    this.#retries = new TimerQueue({ now: env.monotonic, timer: env.timer }, this.add);
+    this.#retries = new TimerQueue({ now: env.monotonic, timer: env.timer }, (keys) => {
+      for (const key of keys) this.#count(key, -1);
+      this.add(keys);
+    });
   }
 
   /** The callbacks that the job depends on: the timer of its retries, and its own wake-up. */
@@ -159,15 +162,16 @@ export class KeyedJob implements Service, SystemTimer {
   }
 
   readonly #hasUsedShare = (prefix: string): boolean => {
-    const running = this.#runningBelow.get(prefix);
-    return running !== undefined && running >= this.#job.concurrency * (1 - SHARE_FOR_OTHERS * countOf(prefix, '/'));
+    const slots = this.#slotsBelow.get(prefix);
+    const share = 1 - SHARE_FOR_OTHERS * countOf(prefix, '/');
+    return slots !== undefined && slots >= Math.floor(this.#job.concurrency * share);
   };
 
   #count(key: string, by: 1 | -1): void {
     for (const prefix of prefixesOf(key)) {
-      const running = (this.#runningBelow.get(prefix) ?? 0) + by;
-      if (running === 0) this.#runningBelow.delete(prefix);
-      else this.#runningBelow.set(prefix, running);
+      const slots = (this.#slotsBelow.get(prefix) ?? 0) + by;
+      if (slots === 0) this.#slotsBelow.delete(prefix);
+      else this.#slotsBelow.set(prefix, slots);
     }
   }
 
@@ -184,8 +188,6 @@ export class KeyedJob implements Service, SystemTimer {
     const failures = (this.#failures.get(key) ?? 0) + 1;
     this.#failures.set(key, failures);
     this.#running.delete(key);
-    this.#count(key, -1);
     this.#retries.set(key, this.#env.monotonic() + backoffMs(failures, BACKOFF, NO_JITTER));
-    this.#schedule();
   }
 }
