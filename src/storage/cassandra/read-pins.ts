@@ -1,10 +1,11 @@
 /**
  * A read may fetch a row from the tables just before the write-behind replaces it. So each running read has a *pin*,
- * which keeps the newer row in the row buffer. A pin covers only the topics that the read asks for. Otherwise one slow
- * read would fill the buffer with the rows of all tenants (Q10).
+ * which keeps the newer row in the row buffer. A pin covers only the topics or prefixes that the read asks for.
+ * Otherwise one slow read would fill the buffer with the tasks of all tenants (Q10). A read of an index pins all
+ * checkpoints, but those are small.
  */
-import type { KeyOf, Table } from '../tables.ts';
-import { layoutOf } from './partition-layout.ts';
+import type { Table } from '../tables.ts';
+import { layoutOf, valueIn } from './partition-layout.ts';
 import type { Partition } from './row-buffer-entries.ts';
 
 export interface Pin {
@@ -18,13 +19,13 @@ export interface Pin {
 /** The scope of a whole table. No topic has such a name. */
 const wholeTable = (table: Table): string => `*${table}`;
 
-const scopeOf = (table: Table, key: object): string =>
-  layoutOf(table).partition[0] === 'topic' ? (key as KeyOf<'topic'>).topic : wholeTable(table);
+/** The first column of a row's partition key, usually its topic. */
+const scopeOf = (table: Table, key: object): string => String(valueIn(table, key, layoutOf(table).partition[0]!));
 
 export class ReadPins {
   /** The sequence number of the latest read. */
   last = 0;
-  /** The pins of each topic or table, the oldest first. */
+  /** The pins of each scope, the oldest first. */
   readonly #byScope = new Map<string, Pin[]>();
 
   /** @param keys the rows that the read asks for. Null: any row of the table */
