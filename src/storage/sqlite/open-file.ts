@@ -47,6 +47,9 @@ export interface OpenFile {
   close(): void;
 }
 
+/** The stores that this thread has open, by device and inode. */
+const openInThread = new Set<string>();
+
 /**
  * Opens or creates a store file.
  * @param path `:memory:`, or a path in an existing directory. A missing directory is probably a typing error, so it is
@@ -79,6 +82,7 @@ export function openFile(path: string, mayCreate = true): OpenFile {
   // This process has the exclusive lock, so no other process needs the `-shm` file.
   if (before.leavesShm) rmSync(`${file}-shm`, { force: true });
   const identity = identityOf(file)!;
+  openInThread.add(identity);
   let wal = inodeOf(`${file}-wal`);
   return {
     db,
@@ -92,7 +96,10 @@ export function openFile(path: string, mayCreate = true): OpenFile {
       configure(db);
       wal = inodeOf(`${file}-wal`);
     },
-    close: () => void db.close(),
+    close: () => {
+      db.close();
+      openInThread.delete(identity);
+    },
   };
 }
 
@@ -130,11 +137,12 @@ function inspectFile(file: string): { readonly contentsChecked: boolean; readonl
 
 /**
  * Whether any thread of this process has a file open. If a process closes *any* descriptor of a file, POSIX drops all
- * of its locks on the file. So a second open, even to read the header, would unlock the store. Windows has no `/dev/fd`,
- * and keeps its locks.
+ * of its locks on the file. So a second open, even to read the header, would unlock the store. A system without
+ * `/dev/fd` hides the files of other threads.
  */
 function isOpenHere(identity: string): boolean {
-  return (existsSync('/dev/fd') ? readdirSync('/dev/fd') : []).some((name) => inodeOf(Number(name)) === identity);
+  const descriptors = existsSync('/dev/fd') ? readdirSync('/dev/fd') : [];
+  return openInThread.has(identity) || descriptors.some((name) => inodeOf(Number(name)) === identity);
 }
 
 function checkReadOnly(file: string): void {
