@@ -85,7 +85,7 @@ class Client(base.BaseClient, Operations):
             wait_for(future)
 
     def _call(self, call: Call, output: type[T]) -> T:
-        with calling_queue():
+        with nullcontext() if call.wait else calling_queue():
             return wait_or_cancel(self._start(lambda calls: calls.perform(call, output)))
 
     def __enter__(self) -> Self:

@@ -36,7 +36,7 @@ T = TypeVar("T")
 
 _EXIT_SECONDS = 4.0
 """How long a process that ends waits for its clients to give back their tasks."""
-_CATCH_UP_SECONDS = 0.005
+_POLL_SECONDS = 0.005
 # Windows does not deliver Ctrl-C to a thread that waits for a lock without a time limit.
 _SLICE_SECONDS = 0.2 if os.name == "nt" else None
 
@@ -105,7 +105,7 @@ class Engine:
         Greenlets that are ready run back to back. Their blocks would add up, and outlast the leases.
         """
         while self._native_id == threading.get_native_id() and any(one.is_behind() for one in self.extenders):
-            self.start(asyncio.sleep(_CATCH_UP_SECONDS)).result()
+            self.start(asyncio.sleep(_POLL_SECONDS)).result()
 
     def leave_to_parent(self) -> None:
         """In a child process: lets go of the parent's connections without a word to the server."""

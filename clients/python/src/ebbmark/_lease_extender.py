@@ -31,6 +31,8 @@ if TYPE_CHECKING:
 MOST_TASKS = 1000
 """That one call may lease or extend."""
 _BEATS = 8
+_CATCH_UP_SECONDS = 1.0
+"""How long handlers wait for late extensions. In an outage, those would not end."""
 _BACKGROUND_RETRY_SECONDS = 3600
 """How long a settlement is repeated after its caller has got an error."""
 
@@ -71,6 +73,7 @@ class LeaseExtender:
         core.settle_for = max(core.settle_for, times.lease)
         core.engine.extenders.add(self)
         self._beat: asyncio.TimerHandle | None = None
+        self._catches_up_until = 0.0
         self._extensions: set[asyncio.Task[None]] = set()
         self._postponed: list[_Settlement] = []
         """Settlements that wait for a retry. They are sent again together, which keeps their order."""
@@ -159,12 +162,16 @@ class LeaseExtender:
     # ── extending ───────────────────────────────────────────────────────────────────────────────────────────────────
 
     def is_behind(self) -> bool:
-        """Whether an extension is running, or the next look at the leases is late."""
-        is_late = self._beat is not None and self._loop.time() > self._beat.when() + self._times.lead / _BEATS
-        return is_late or bool(self._extensions)
+        """Whether the next look at the leases is late, or the extensions after a late one are still running."""
+        return self._is_beat_late() or (bool(self._extensions) and self._loop.time() < self._catches_up_until)
+
+    def _is_beat_late(self) -> bool:
+        return self._beat is not None and self._loop.time() > self._beat.when() + self._times.lead / _BEATS
 
     def _extend_due(self) -> None:
         """Looks at all leases several times in each lead, and extends those that are near their end in one call."""
+        if self._is_beat_late():
+            self._catches_up_until = self._loop.time() + _CATCH_UP_SECONDS
         self._beat = None
         if not self.leases:
             return
