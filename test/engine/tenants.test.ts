@@ -193,11 +193,11 @@ test('the commits of other calls do not multiply the time that woken calls get i
 });
 
 test.each([
-  { weight: 1, order: 'fair', spareTopics: 100 },
-  { weight: 100, order: 'fair', spareTopics: 100 },
-  { weight: 1, order: 'priority', spareTopics: 100 },
-  { weight: 1, order: 'priority', spareTopics: 0 },
-] as const)('a long run of settled tasks holds up no other topic: %o', async ({ weight, order, spareTopics }) => {
+  { weight: 1, order: 'fair', budgets: { cacheBytes: 0 } },
+  { weight: 100, order: 'fair', budgets: { cacheBytes: 0 } },
+  { weight: 1, order: 'priority', budgets: { cacheBytes: 0 } },
+  { weight: 1, order: 'priority', budgets: NO_ROOM },
+] as const)('a long run of settled tasks holds up no other topic: %o', async ({ weight, order, budgets }) => {
   const { server } = await started();
   await server.queue.configure('evil/t', { weight });
   await fill(server.queue, ['evil/t']);
@@ -207,7 +207,7 @@ test.each([
   await server.queue.lease({});
   await server.pass(1);
   await fill(server.queue, ['good/t']);
-  const queue = await restart(server, { cacheBytes: 0, spareTopics });
+  const queue = await restart(server, budgets);
   const reads = vi.spyOn(server.store, 'readRange');
   expect(await queue.lease({ order })).toMatchObject([{ topic: 'good/t' }]);
   expect(reads.mock.calls.length).toBeLessThan(20);
