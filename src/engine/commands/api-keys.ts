@@ -33,8 +33,8 @@ export function apiKeys(engine: Engine): KeyStore {
     readKeys: () =>
       withApiErrors(async (): Promise<StoredKeys> => {
         const version = await readVersion();
-        // A page may show a change that is not durable yet, so this waits for its commit. If the store refused that
-        // commit, the version would stay the same, and a keyring would never reload the wrong key.
+        // A page may show a change that is not durable yet, so this waits for its commit. Otherwise a keyring could
+        // cache a change that is then rolled back. It would never reload, because the version has not changed.
         const confirm = () => engine.execute(latestVersion, (latest) => latest !== version);
         return { version, keys: await keysIn(store, confirm) };
       }),

@@ -132,7 +132,7 @@ export async function deleteSchedule(engine: Engine, name: string): Promise<void
   await engine.execute(() => {
     state.put('schedule', existingSchedule(engine, name), null);
     state.undo.afterDecision(() => schedules.clear(name));
-    // Restores the timer if the deletion is rolled back. It calls `fire` at once, which sets the correct time.
+    // Restores the timer if the deletion is rolled back. The timer is due at once, and `fire` sets the right time.
     state.undo.record(() => schedules.set(name, env.now()));
   });
 }

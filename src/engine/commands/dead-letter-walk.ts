@@ -15,7 +15,7 @@ import { acrossTopics } from './across-topics.ts';
 interface WalkOptions {
   /** Selects the letters with this kind of failure. Default: all. */
   readonly reason?: string | undefined;
-  /** The most letters to change. With a limit, the walk takes one topic at a time, so the first topics come first. */
+  /** Ends the walk at this many changed letters, which `change` must not exceed. Topics then go one at a time. */
   readonly limit?: number | undefined;
   readonly signal?: AbortSignal | undefined;
 }
@@ -75,7 +75,7 @@ export async function walkDeadLetters(
     await allFinished(Array.from({ length: limit === undefined ? KNOBS.walkedTopics : 1 }, walkSome));
   };
   try {
-    // The call reports its first failure. That must not claim that nothing was written, if a parallel step is in doubt.
+    // The call throws its first failure. It throws `outcome-unknown` instead if another step has, or may have, written.
     await acrossTopics(engine, walkAll, () => changed > 0 || failures.slice(1).some(isOutcomeUnknown));
   } finally {
     if (changed > 0) engine.queryCache.clearBelow(begin!);

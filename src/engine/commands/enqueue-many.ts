@@ -112,7 +112,7 @@ export async function enqueueMany(
   return results;
 }
 
-/** Splits a call whose topics have very many prefixes, because each prefix has a row of counts to load and write (Q10). */
+/** The size of a step. Many prefixes make it smaller, because each has a row of counts to load and write (Q10). */
 function itemsPerStep(items: readonly Item[]): number {
   const prefixes = new Set([...new Set(items.map(({ topic }) => topic))].flatMap(prefixesOf));
   return Math.ceil(items.length / Math.max(1, Math.round(prefixes.size / KNOBS.prefixesPerEnqueue)));

@@ -53,7 +53,7 @@ export interface Call {
    * order.
    */
   readonly isTopicFull?: boolean;
-  /** Whether an earlier try may have stored the tasks. Without a receipt, only message ids can detect duplicates. */
+  /** Whether the call is a retry without a receipt. Only message ids can then detect the tasks of an earlier try. */
   readonly isRetry: boolean;
 }
 
@@ -259,7 +259,7 @@ function insert(
   return taskIdOf(placed);
 }
 
-/** Returns the row of a message id. Null: no task has used the id. */
+/** Returns the row of a message id, or null. It first applies any purge or expiry that affects the id's task. */
 function messageRow({ state }: Engine, topic: Topic, messageId: string, { onDuplicate }: CheckedTask, now: number) {
   const key = { topic: topic.name, key: messageIdKey(messageId) };
   let row = state.get('message', key);
@@ -280,7 +280,7 @@ function messageRow({ state }: Engine, topic: Topic, messageId: string, { onDupl
     row = state.get('message', key);
   }
   if (row?.settledAt !== null) return row;
-  // Saves a read, because a crawler sends mostly duplicates. If the task has expired, the dedup window keeps its id.
+  // Skips reading the task, as crawlers send mostly duplicates. Even if it has expired, the dedup window keeps its id.
   if (onDuplicate === 'keep' && topic.settings.dedupWindowMs !== 0 && topic.row?.purging !== 1) return row;
   // The earlier task may be expired or purged, although its row has not ended yet. Ends it now. Otherwise the new task
   // would be dropped as the duplicate of a task that will never run.

@@ -15,11 +15,12 @@ import { settle } from './settle.ts';
 const UNAVAILABLE_DELAY_MS = 1_000;
 
 /**
- * Adds the content to leased tasks. It leaves a task out in three cases:
+ * Adds the content to leased tasks. It leaves a task out in four cases:
  * - Its payload is gone, because its lease has ended meanwhile.
  * - Its payload is unavailable. The task is released.
  * - Its content is damaged. The task keeps its lease, so it uses up its attempts, and becomes a dead letter.
- * @throws the error of such a task, if no task is left
+ * - It follows an unavailable or damaged task in an ordered topic. The task is released.
+ * @throws the error of an unavailable or damaged task, if no task is left
  */
 export function decodeGrants(engine: Engine, grants: readonly Grant[]): Promise<readonly LeasedTask[]> {
   const topic = grants[0]?.row.topic ?? '';

@@ -49,7 +49,7 @@ interface Call {
   readonly shares: Map<Topic, Share>;
   /** The number of purged or expired tasks that the call has ended. */
   ended: number;
-  /** The number of settled tasks that the scan cursors have skipped. */
+  /** The cost of skips, in rows: `KNOBS.stepRows` for a long run of settled tasks, and 1 for an unleasable log. */
   skipped: number;
   /** The last topic in which the call has ended or skipped tasks. */
   cleaned: Topic | null;
@@ -73,8 +73,8 @@ const BACKLOGGED_BYTES = ANSWER_BYTES / 64;
 /**
  * Decides which tasks a call gets.
  * @param loads how often the call has loaded rows for this decision
- * @returns null if the call has only cleaned up ended tasks or blocked topics, or waits for the feeder. The caller
- * must then decide again
+ * @returns null if the caller must decide again. The call has then leased nothing, but has ended or skipped tasks, has
+ * met a topic that allows no lease, or waits for the feeder
  */
 export function lease(engine: Engine, asked: CheckedLease, loads = 0): readonly Grant[] | null {
   const request = withinKeyShare(engine, asked);
@@ -195,7 +195,7 @@ const isPrefetching = ({ tasks, request }: Call): boolean => tasks.length >= req
  * Whether a task may wait in a worker's buffer. These tasks may not:
  * - A task of a topic with limits (see `allowsPrefetch`).
  * - A task with a time-out, because the time would run while it waits.
- * - A task whose lease ran out several times. It may be crashing workers, so the client would make other such tasks
+ * - A task whose lease ran out twice or more. The client suspects it of crashing workers, and would make other suspects
  *   wait for it (`client/suspects.ts`).
  * - A task on its last attempt, because a crash of the worker would dead-letter it before it runs.
  */
@@ -230,7 +230,7 @@ function takeByTier(engine: Engine, call: Call, width: number): boolean {
     chargeCleaning(engine, call, selection);
     // Less urgent tasks must not overtake a declined one.
     if (topics.some((topic) => call.shares.get(topic)?.isDeclined)) break;
-    // Nor may they overtake the topics beyond `width`, if some of the first ones had only stale tasks.
+    // Nor may they overtake this tier's topics beyond `width`, if the first ones had purged or expired tasks.
     if (topics.length === width && call.cleaned !== null) break;
     call.awaitsFeeder =
       !isFull(call) && (call.tasks.length > 0 || !isPrefetching(call)) && feeder.expectsMore(selection);
@@ -239,7 +239,7 @@ function takeByTier(engine: Engine, call: Call, width: number): boolean {
   return mayHaveMore;
 }
 
-/** Returns a topic's logs of one tier and above, the highest first. The call may have missed it in a higher tier (Q7). */
+/** Returns a topic's logs from a tier up, highest first. The search of a higher tier may have missed the topic (Q7). */
 const logsFrom = ({ logs }: Share, lowest: number): readonly Log[] =>
   logs.filter(({ tier }) => tier >= lowest).sort((a, b) => b.tier - a.tier);
 
@@ -452,7 +452,7 @@ function leaseTask({ state }: Engine, call: Call, log: Log, row: TaskRow): void 
 
 /**
  * Sorts a topic's logs for one call, the highest tier first. With `buckets`, the first tier rotates. With `tierShare`,
- * that percentage of the calls starts with the least recently served tier.
+ * that percentage of the calls starts with the least recently served tier. An ordered topic uses `byOrder`.
  */
 export function logsInOrder(topic: Topic, tiers: ReadonlySet<number> | null): readonly Log[] {
   if (topic.settings.ordered) return topic.logs.filter(({ tier }) => tier < TIERS).sort(byOrder);

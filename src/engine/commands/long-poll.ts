@@ -30,12 +30,12 @@ const CLEANUP_MS = 500;
  *
  * | state      | the call…                          | event                                    | next state |
  * | ---------- | ---------------------------------- | ---------------------------------------- | ---------- |
- * | leasing    | decides, and loads missing rows    | it has leased tasks, or ended stale ones | committing |
+ * | leasing    | decides, and loads missing rows    | it has tasks, or `lease` returns null    | committing |
  * |            |                                    | the feeder may find a task soon          | leasing    |
  * |            |                                    | one of several topics is unavailable     | leasing    |
  * |            |                                    | no task is ready, and time is left       | waiting    |
  * |            |                                    | no task is ready, and the time is over   | answered   |
- * | waiting    | decides again whenever it is woken | it has leased tasks, or ended stale ones | committing |
+ * | waiting    | decides again whenever it is woken | it has tasks, or `lease` returns null    | committing |
  * |            |                                    | rows are missing or unavailable          | leasing    |
  * |            |                                    | time-out, abort or shutdown              | answered   |
  * | committing | waits for its commit               | durable, with tasks or out of time       | answered   |
@@ -368,7 +368,7 @@ function readyByTier(engine: Engine, request: CheckedLease): readonly number[] {
     left = Math.max(0, left - ready);
   }
   if (!isByTier && left === request.max) feeder.noteShortage(request);
-  // Refills the lines last, after `feeder.parked` has dropped their empty topics. A full line would start no search.
+  // Calls `fill` after `feeder.parked` has dropped the empty topics from `Feed.line`. A full line starts no search.
   state.undo.afterDecision(() => void feeder.fill(request));
   return left < request.max ? counts : [];
 }

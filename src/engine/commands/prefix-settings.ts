@@ -75,7 +75,7 @@ export function cleanLater({ state, emptyPrefixes, env }: Engine, prefix: string
 /** Reads the settings of all prefixes, unless none has changed since the last read. */
 export async function refreshPrefixes(engine: Engine, log: QueueLogger): Promise<void> {
   const { prefixes } = engine.state;
-  // Ignores a version that has been rolled back since it was read. Another change may get the same number.
+  // Trusts `refreshedVersion` only if that change was not rolled back, because a later change may reuse its number.
   if (prefixes.refreshedVersion !== null && prefixes.refreshedVersion <= prefixes.slots.changes) {
     const [marker] = await engine.store.read('prefix', [PREFIXES_VERSION]);
     if ((marker?.version ?? 0) === prefixes.refreshedVersion) return;

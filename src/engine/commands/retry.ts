@@ -55,7 +55,7 @@ export function lapse(engine: Engine, topic: Topic, row: TaskRow, now: number): 
  * minutes.
  */
 function failureOf({ settings }: Topic, row: TaskRow, now: number): Failure {
-  // Derives the due time from the row alone, so that it is the same in each run of the decision (`Item.receivedAt`).
+  // Derives the due time from the row alone, so that reruns of the decision agree (see `receivedAt` in `settle.ts`).
   const backoff = backoffMs(row.attempt, settings, fnv1a(`${row.uid}/${row.attempt}`) / 2 ** 32);
   const waitSince = (at: number): number => Math.max(0, Math.min(at, now) + backoff - now);
   if (endsAtTimeOut(row, settings)) {

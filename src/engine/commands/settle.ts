@@ -176,7 +176,7 @@ const isUnreadable = (error: unknown): boolean =>
  */
 const HISTORY_SHARE = 1 / 400;
 
-/** Applies as many items as one decision may load. That is all of them, unless their tasks are large. */
+/** Applies as many reports as fit into a step: all, unless tasks are large or over 400 are nacks or releases. */
 function settleStep(engine: Engine, items: readonly Item[], maxItems: number) {
   const { state, env } = engine;
   const sorted = inTopicOrder(state, items);
@@ -199,8 +199,8 @@ function settleStep(engine: Engine, items: readonly Item[], maxItems: number) {
 }
 
 /**
- * Releases the later tasks of an ordered topic, if a refused report has left its task leased, and the call goes on to
- * complete them. They would overtake the task, which may run again.
+ * Keeps an ordered topic in order after a refused report has left its task leased. If the call also acks later tasks of
+ * the same lease, releases the later tasks. Otherwise they would overtake the task, which may run again.
  * @param later the next reports of the call
  */
 function keepOrder(engine: Engine, { kind, token }: Item, later: readonly Item[], now: number): void {

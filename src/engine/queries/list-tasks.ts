@@ -284,7 +284,7 @@ export const previewOf = (topic: Topic, task: AnyTask, now: number, text = ''): 
   payload: detached(excerptOf(task, text)),
 });
 
-/** The beginning of a payload, or the part around the search text if the beginning lacks it. */
+/** The start of a payload, or the part around a later match. For a binary or unloaded large payload, its size. */
 function excerptOf({ payload }: AnyTask, text: string): string {
   if (typeof payload !== 'string' || isContentRef(payload)) return `${contentBytes(payload)} bytes`;
   const shown = text.slice(0, PREVIEW_CHARACTERS / 2);

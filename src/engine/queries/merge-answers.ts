@@ -89,7 +89,7 @@ export function mergeSums(answers: readonly Omit<TopTopics, 'topics'>[]): Omit<T
   };
 }
 
-/** Merges the workers by name, also if one answer has several entries for a worker. */
+/** Merges the workers by name, even if one answer has several entries for a worker. */
 export function mergeWorkers(answers: readonly WorkerList[]): WorkerList {
   const workers = new Map<string | null, WorkerInfo>();
   for (const worker of answers.flatMap((answer) => answer.workers)) {

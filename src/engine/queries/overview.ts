@@ -1,4 +1,4 @@
-/** An overview has the top topics for each sort order in one answer. All of its counts come from one moment. */
+/** An overview has the top topics for each sort order. Their counts and any stored totals are from one moment. */
 import {
   type Overview,
   type OverviewRequest,

@@ -46,8 +46,8 @@ export class QueryCache {
 
   /**
    * Returns a query's cached result, or scans for it.
-   * @param only the prefixes of the caller's API key, or null for all topics. `clearBelow` drops the result when its
-   *   argument overlaps these prefixes
+   * @param only the prefixes of the caller's API key. Null: all topics. `clearBelow` drops the result if its argument
+   *   overlaps them. The default, an empty list, is for shared results that `clearBelow` keeps
    * @param countTopics counts the `Topic` objects that a result holds
    */
   async share<T>(

@@ -14,7 +14,7 @@ import { waitsFor } from '../state/ordered-topics.ts';
 import { dueTime } from '../state/task-row.ts';
 import { areMarksAhead } from '../state/trim-marks.ts';
 
-/** A nearer timer loads its topic soon, and may be late only because the clock was set back. */
+/** The checks trust a timer due within this time. It soon loads its topic, and a clock jump may have delayed it. */
 const DISTANT_TIMER_MS = 180_000;
 
 /**
@@ -139,8 +139,8 @@ function isLost(engine: Engine, log: CheckpointRow, readsTimers: (shard: number)
 }
 
 /**
- * Like `isMissedByFeeder`, before the topic's own settings are read. They can override each inherited setting except a
- * pause. So this check trusts the inherited settings only if a timer will soon load the topic anyway.
+ * Like `isMissedByFeeder`, before the topic's own settings are read. They can lift any inherited limit except a pause.
+ * So this check assumes the default settings, unless the topic is paused or a timer will soon load it anyway.
  */
 function mayBeMissedByFeeder(engine: Engine, stored: StoredLog): boolean {
   const { log, settings } = stored;

@@ -1,6 +1,6 @@
 /**
  * An isolating job is a keyed job with a second work queue, for the keys whose rows the store cannot read now. A failed
- * key keeps its slot during its back-off. In one queue, a few hundred such keys would hold up all healthy ones.
+ * key keeps its slot during its back-off. With a single queue, a few hundred such keys would block all healthy ones.
  */
 import type { QueueLogger } from '../../api/logger.ts';
 import type { SystemTimer } from '../scheduling/timer-queue.ts';

@@ -22,8 +22,8 @@ const NO_JITTER = 1;
 /** How long a job may start keys in one turn of the event loop. */
 const START_MS = 3;
 /**
- * The share of the slots that each slash of a prefix leaves to other prefixes. Of 200 slots, `tenants/*` may hold 190,
- * and `tenants/a/*` 180. A step can wait long behind its tenant's other steps, so one tenant must not hold all (Q10).
+ * A prefix may hold all slots but this share for each slash in it. Of 200 slots, `tenants/*` may hold 190, and
+ * `tenants/a/*` 180. A step can wait long behind its tenant's other steps, so no tenant may hold all slots (Q10).
  */
 const SHARE_FOR_OTHERS = 1 / 20;
 

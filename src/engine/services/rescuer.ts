@@ -140,7 +140,7 @@ export class Rescuer {
     });
   }
 
-  /** Finds overdue schedules that have no timer. The repair rereads each, because it may be paused or deleted by now. */
+  /** Finds overdue schedules that have no timer. The repair rereads each, as it may be paused or deleted by now. */
   #scheduleSymptoms(names: readonly string[]): readonly Symptom[] {
     const [{ engine }, { scheduleLoader, scheduleRunner }] = [this.#context, this.#jobs];
     const lacksTimer = (name: string): boolean =>
