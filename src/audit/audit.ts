@@ -24,7 +24,7 @@ import { faultOf } from './tasks.ts';
 
 export async function auditStore(store: AuditableStore, options: AuditOptions = {}): Promise<AuditReport> {
   const audit = new Audit(store, options);
-  // Refuses to repair a store of an unfinished `ebbmark copy`, which can resume only if both stores are unchanged.
+  // Refuses a repair during an unfinished `ebbmark copy`. The copy can resume only if both its stores are unchanged.
   if (options.repair) assertNotCopying(store.description, await readSeal(store));
   store.tolerateLostContent?.();
   await audit.checkEach(store.logsOfTasks(), ({ topic, tier }) => checkCheckpointExists(audit, topic, tier));

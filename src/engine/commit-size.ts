@@ -61,8 +61,8 @@ function newContentLength(changedRows: readonly Change[], below = Number.POSITIV
 export const roughDecisionBytes = ({ changedRows }: State): number => changedRows.length * ROW_BYTES;
 
 /**
- * The part of a local store's commit that the latest decision's trims fill. A trim is quick to decide, but slow to
- * commit. So `trimRows` rows fill a commit, which then runs at once, within the step scheduler's slice (Q10).
+ * Counts the latest decision's trims as bytes of a local commit. A trim is quick to decide, but slow to commit. So
+ * `trimRows` rows count as a full commit, which then runs at once, within the step scheduler's slice (Q10).
  */
 export const trimBytes = ({ trimmedRows }: State, trimRows: number): number =>
   trimmedRows * Math.ceil(KNOBS.recordBytes / trimRows);

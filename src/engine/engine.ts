@@ -240,7 +240,7 @@ export class Engine {
    * content. So it must have no side effects except through `state`
    * @param needsCommit says whether an answer must wait for a commit. It may return false if no client will see the
    * answer. It has an effect only on a remote store
-   * @param maxBytes the maximum bytes of large rows to load
+   * @param maxBytes the maximum bytes of large rows to load. On a remote store, it also limits the bytes to write
    * @param pacer learns the size of each run of `decide`, and may delay the next run (see `WriteWindow`)
    * @throws DecisionTooLargeError, QueueError `busy`, the errors of `decide`, and those of `Store.read` and
    * `Store.commit`
@@ -470,7 +470,7 @@ export class Engine {
 
   /**
    * Starts another commit, which serves the remaining woken lease calls. It uses `sendNow`, so that other calls cannot
-   * fill that commit first. Only one such commit is pending: each schedules the next, so they would add up (Q10).
+   * fill that commit first. Each such commit may schedule the next, so a flag prevents parallel chains (Q10).
    */
   #serveSoon(): void {
     if (this.#isServePending) return;

@@ -442,8 +442,8 @@ export class Loader {
     const size = store.shards > 1 ? KNOBS.prefixesPerStep : keys.length;
     const rows: (PrefixCountRow | null)[] = [];
     while (rows.length < keys.length) {
-      // Waits in the step scheduler as `/crawl` instead of `crawl`, to bypass that tenant's other queued steps. The
-      // load must finish quickly, because it blocks eviction while it runs.
+      // The leading slash gives this load its own queue in the step scheduler, apart from its tenant's other steps.
+      // The load must finish quickly, because it blocks eviction while it runs.
       if (rows.length > 0) await steps.turn(`/${keys[rows.length]!.prefix.split('/', 1)[0]}`);
       rows.push(...(await store.read('prefixCount', keys.slice(rows.length, rows.length + size))));
     }

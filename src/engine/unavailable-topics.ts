@@ -31,7 +31,7 @@ export class TopicsLoadingError extends TopicsUnavailableError {
   }
 }
 
-/** Checks that the store's memory has room for the changes of a decision. @throws TopicsUnavailableError */
+/** Checks that the driver's write buffer has room for a decision's changes. @throws TopicsUnavailableError */
 export function assertRoom({ hasNoRoomFor }: Pick<Store, 'hasNoRoomFor'>, changes: readonly Change[]): void {
   if (hasNoRoomFor === undefined || !changes.some(hasNoRoomFor)) return;
   const topics = changes.filter(hasNoRoomFor).map(({ before, after }) => ((after ?? before) as TaskRow).topic);

@@ -76,8 +76,8 @@ export class WorkingSet {
   }
 
   /**
-   * Frees the reservation for other calls during a slow load, or another call's write of large content. That call may
-   * need it. During its own write, a call keeps the reservation, because the write holds the loaded rows in memory.
+   * Releases the reservation before a wait for a slow load, or for another call's write of large content. Other calls
+   * may need the memory. A call keeps its reservation during its own write, because the write holds the loaded rows.
    *
    * A repeated slow load keeps the reservation. Otherwise the call could livelock: it would lose the topic while it waits
    * for memory, and lose the memory while it waits for the topic.

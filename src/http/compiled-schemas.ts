@@ -2,8 +2,8 @@
  * Compiles the schemas of routes into validators and serializers, each distinct schema once in a process. Compiling takes most
  * of a server's start-up time, and many routes have equal schemas.
  *
- * All schemas are compiled before the server listens. If a route compiled them at its first call, the key scheduler
- * would charge that time to the caller's key.
+ * Compiling happens before the server listens, so that the key scheduler charges that time to no caller's key. Only
+ * the validators that list all errors are compiled on first use.
  */
 import { type RouteDefinition, SerializerSelector } from '@fastify/fast-json-stringify-compiler';
 import { COMPONENTS } from '../api/schemas/schema.ts';

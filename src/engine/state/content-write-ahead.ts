@@ -1,6 +1,6 @@
 /**
- * Large content is a large payload or result. This class has the store write it ahead of the commit. Commits are stored
- * in order, so a commit of many megabytes would delay all later ones.
+ * A write-ahead stores a large payload or result (*large content*) before its commit. Commits are stored in order, so
+ * a commit of many megabytes would delay all later ones.
  *
  * The engine passes each decision's changes to `Store.writeAhead`. If that starts a write, the engine rolls the
  * decision back, and runs it again when the write has finished. Meanwhile, later calls that append to the same log wait

@@ -1,6 +1,6 @@
 /**
  * A prefix groups all topics whose names start with it. It holds their common settings and the sums of their counts. A
- * topic has one prefix for each slash in its name, and the prefix `*`: `crawl/example.org` is in `crawl/*` and in `*`.
+ * topic has the prefix `*`, and one for each of its first `PREFIX_DEPTH` slashes: `crawl/a` is in `*` and `crawl/*`.
  *
  * The sums change with each task, and are stored in the same commit. So reading them takes constant time for any number
  * of topics. A prefix is resident while one of its topics is. The *root* of a shard is its prefix `*`, which is never

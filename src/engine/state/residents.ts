@@ -9,7 +9,7 @@
  * | spare   | idle ones, and parked ones (see `Topic.isParked`)  | above `spareTopics`, or above `topicBytes`  |
  * | used    | other active ones                                  | above `topicBytes`, after most spare topics |
  * | leaving | those whose index entries the next commit corrects | after that commit                           |
- * | pinned  | those with leases, and quarantined ones            | never                                       |
+ * | pinned  | those with leases, and active quarantined ones     | never                                       |
  */
 
 import { LinkedList } from '../util/linked-list.ts';

@@ -205,7 +205,7 @@ export class Topic {
   group: ResidentGroup | null = null;
   older: Topic | null = null;
   newer: Topic | null = null;
-  /** The `estimatedBytes` added to `group.bytes` when the topic joined the group. Leaving subtracts the same amount. */
+  /** The topic's `estimatedBytes` when it joined its group. The group subtracts this when it removes the topic. */
   countedBytes = 0;
   /** The number of the last commit that may change the topic. The topic stays resident until that commit is durable. */
   lastCommit = 0;

@@ -1,6 +1,6 @@
 /**
- * Access control. Each route declares its allowed callers in `config.access`, or the server does not start. Handlers reach
- * the queue only through `request.caller`, which is scoped to the key's prefixes. So a new route cannot skip either check.
+ * Access control. Each route declares its allowed callers in `config.access`, or the server does not start. If a route
+ * accepts keys with prefixes, its handler must use `request.caller.queue`, which is scoped to those prefixes.
  */
 import type { FastifyRequest } from 'fastify';
 import type { Keyring } from '../../api/keys.ts';

@@ -1,5 +1,5 @@
 /**
- * Manages TLS connections until the end of their handshake, under one time limit:
+ * Manages TLS connections until the end of their handshake. The first two states each have a time limit:
  *
  *     accepted ──(the first byte is TLS)──▶ handshake ──▶ secure: HTTP takes over, with its own limits
  *         └─────(any other byte)────▶ 400 in plain text, and closed
@@ -27,7 +27,7 @@ export interface ServerTls {
   readonly clientCa?: string;
 }
 
-/** Time limit for the handshake, from the start of the connection. */
+/** Time limit for the first byte, and then again for the handshake. */
 const HANDSHAKE_MS = 10_000;
 /** The first byte of every TLS connection: the record type of a handshake (RFC 8446, section 5.1). */
 const HANDSHAKE_RECORD = 0x16;

@@ -11,8 +11,8 @@ const CONCURRENT_READS = 8;
  * Refuses a call whose Idempotency-Key was used before with other payloads. Otherwise the queue would deduplicate the
  * call, and the new payloads would be lost.
  *
- * A new key costs one look-up. The check skips tasks that were deleted after their retention, and those whose payload a
- * worker may have replaced.
+ * If the first task is not stored, the key counts as new. So a new key costs one look-up. The check skips later tasks
+ * that are past their retention, and tasks whose payload a worker may have replaced.
  *
  * @returns whether the key is known
  * @throws QueueError `idempotency-key-reused`
@@ -32,7 +32,7 @@ export async function checkRepetition(
   const [first, ...others] = keyed;
   if (first === undefined) return false;
   const answer = await differs(first);
-  // The first task is not stored, so this call is not a retry.
+  // The key is new, or its first task was refused or is past its retention.
   if (answer === null) return false;
   if (answer) throw reused(key, first.index);
   for (let at = 0; at < others.length; at += CONCURRENT_READS) {

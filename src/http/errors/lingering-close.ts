@@ -30,7 +30,7 @@ export function endWith(socket: Socket, answer: string): void {
   destroyLater(socket);
 }
 
-/** Reads and drops the rest of a request that was answered early, so that its connection can be used again. */
+/** After an early answer, closes the connection unless the rest of the request arrives within `LINGER_MS`. */
 export function dropRest(request: IncomingMessage, response: ServerResponse): void {
   response.once('finish', () => {
     if (!request.complete) request.once('end', destroyLater(request.socket));

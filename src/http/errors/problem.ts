@@ -48,8 +48,8 @@ export function problemHeaders(code: ErrorCode): Record<string, string> {
 
 export function sendProblem(reply: FastifyReply, error: QueueError): FastifyReply {
   const problem = problemOf(error);
-  // Removes the `Connection: close` that Fastify sets after an unreadable body, because closing could lose the answer. `dropRest`
-  // discards the rest of the body instead.
+  // Removes the `Connection: close` that Fastify sets after an unreadable body, because closing could lose the answer.
+  // The server discards the rest of the body instead.
   if (reply.hasHeader('connection')) reply.removeHeader('connection');
   // Sends bytes, because Fastify would add a charset to the content type of a string. This content type defines no charset.
   const bytes = Buffer.from(JSON.stringify(problem));

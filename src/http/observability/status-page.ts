@@ -22,7 +22,7 @@ export interface Status {
 /** The parts of a status that come from the server. */
 export type ServerStatus = Pick<Status, 'budgets' | 'logLinesDropped'>;
 
-/** Reads the status of a queue. This scans all topics, so cache the result. */
+/** Reads the status of a queue. This scans all resident topics, so cache the result. */
 export async function readStatus(queue: Pick<Queue, 'status' | 'busiest'>, server: ServerStatus = {}): Promise<Status> {
   // Lists no topics instead of failing during an outage, when operators need the page most.
   const topics = (await queue.busiest().catch(nullIf('store-unavailable', 'shutting-down'))) ?? [];

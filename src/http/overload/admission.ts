@@ -25,7 +25,7 @@ interface AdmissionContext {
   readonly keyScheduler: KeyScheduler;
 }
 
-/** A settle or presence call with a body up to this size is *urgent*: it runs even while its API key is paused. */
+/** A settle or presence call with a Content-Length up to this is *urgent*: it runs even while its key is paused. */
 const URGENT_BYTES = 64 * 1024;
 /** Parsing a body may take this much memory without a reservation. So a full budget still admits normal settlements. */
 const FREE_PARSING_BYTES = 64 * 1024;
@@ -294,7 +294,7 @@ export class Admission {
     return null;
   }
 
-  /** Charges the key time for each object, array and field of a large answer. They cost more than their bytes show. */
+  /** Charges a key with prefixes for the time to serialize the objects, arrays and fields of a large answer. */
   serialized(json: string): void {
     if (!this.#account.key?.prefixes || json.length <= FREE_PARSING_BYTES) return;
     const parts = countOf(json, '{') + countOf(json, '[') + countOf(json, '":');

@@ -31,12 +31,12 @@ export interface BudgetUsage {
 
 const INPUT_OF_MEMORY = 3 / 4;
 const ANSWERS_OF_REST = 3 / 4;
-/** The part of a key's share that one request's estimate may take. With all of it, any other call would block the request. */
+/** Caps a request's estimated memory at this part of its key's share, so that it fits beside the key's small calls. */
 const ESTIMATE_OF_SHARE = 7 / 8;
 const ENQUEUES_OF_TASKS = 1 / 4;
 /**
- * The most tasks that all running enqueues may hold while lease calls lack capacity (see `SHORT_MS`). It is also the
- * minimum of `#maxEnqueued`, the limit at other times.
+ * The limit on the tasks of all running enqueues while they are throttled (see `SHORT_MS`). The usual limit,
+ * `#maxEnqueued`, is never lower.
  */
 const ENQUEUES_AT_LEAST = 16;
 
@@ -100,7 +100,7 @@ export class Budgets {
   #reserved = 0;
   /** Leased tasks that are being released. */
   #returning = 0;
-  /** When the last lease call got fewer tasks than it wanted because of the budget. */
+  /** When the latest lease call ended, if the budget cut it short. Otherwise -Infinity. */
   #shortAt = Number.NEGATIVE_INFINITY;
 
   /**
@@ -196,7 +196,7 @@ export class Budgets {
   }
 
   /**
-   * Reserves memory for an answer. If no other request uses the pool, any answer fits. Otherwise a large one could never be sent.
+   * Reserves memory for an answer. Any answer fits if no other request uses the pool, so large ones can be sent.
    * @param own the bytes of `rest` that the answer's request has reserved
    * @returns false if the answer does not fit
    */

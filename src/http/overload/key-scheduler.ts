@@ -125,7 +125,7 @@ export class KeyScheduler {
    * Makes a running call wait for its key's next time slice, if another tenant is active. The key is then charged for
    * the call's work up to its next wait for I/O.
    * @param isRead whether the call is a running query that changes nothing
-   * @throws QueueError `busy` for a read of a paused key
+   * @throws QueueError `busy` for a read, if the key is paused and runs several queries
    */
   async resume(account: Account, isRead = false): Promise<void> {
     if (!this.#isOtherTenantActive(account, performance.now())) return;
