@@ -16,7 +16,8 @@ export function enqueueAtOwner(router: Router, topic: string, task: TaskInput, g
 
 /**
  * Splits the tasks by the owners of their topics, and sends each owner its part.
- * @throws QueueError `outcome-unknown` if one of several parts fails, because the others may be stored
+ * @throws QueueError `outcome-unknown` if one of several parts fails, because the others may be stored. A part's
+ *   `invalid-input` or `sequence-reused` passes unchanged
  */
 export function enqueueAtOwners(
   router: Router,

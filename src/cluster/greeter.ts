@@ -1,6 +1,6 @@
 /**
- * A greeting tests both directions of a link: a joining server calls a peer, and that peer calls back. A server may
- * join when it has greeted all members. Until then it is a candidate.
+ * A greeting tests both directions of a link: a joining server calls a peer, and that peer calls back. A member is a
+ * live server that has announced its address. A candidate may join when it has greeted all members.
  *
  * An unreachable member must not keep all other servers out, for example after they restart. So a candidate that fails
  * to greet some members holds a vote. A peer votes yes if it answers the greeting, and has failed to greet the same

@@ -21,13 +21,13 @@ import { type Selection, Selections, type Watch, type WatchedPeer } from './read
 /** A server that may have tasks for a lease call. */
 export interface Source extends WatchedPeer {
   lease(request: LeaseRequest): Promise<readonly LeasedTask[]>;
-  /** The number of ready tasks in each tier. An empty list: the server did not answer in time. */
+  /** The number of ready tasks in each tier. An empty list: the server has none, or the call has failed. */
   readyNow(request: LeaseRequest): Promise<readonly number[]>;
   /** The peer's highest ready tier, if it is known to have enough tasks to fill a call (`Watch.backlogTier`). */
   readonly backlogTier?: number | null;
 }
 
-/** The servers that own the requested topics: this server if `isHere`, and the peers in `others`. */
+/** The servers that a lease call asks: this server if `isHere`, and the peers in `others`. */
 export interface Sources {
   readonly isHere: boolean;
   readonly others: readonly Source[];
@@ -319,7 +319,7 @@ const readyAt = async (source: Source, request: LeaseRequest): Promise<readonly 
         .fill(0)
         .with(source.backlogTier, request.max ?? 1);
 
-/** Counts a failed source as empty, so that the others serve the call. A caller that is over a budget must learn it. */
+/** Counts the local engine as empty if it fails, so that peers serve the call. Rethrows `busy`, for backpressure. */
 function noneUnlessBusy(error: unknown): readonly number[] {
   if (error instanceof QueueError && error.code === 'busy') throw error;
   return [];

@@ -60,7 +60,7 @@ export class Membership {
   #address: string | null = null;
   #isRejoining = false;
 
-  /** @param cluster returns the routing queue, through which schedules and the completion scanner reach peers */
+  /** @param cluster returns the `ClusterQueue`, through which schedules and the completion scanner reach peers */
   constructor({ env, log, transport }: ServerContext, cluster: () => ClusterCalls, onOwnersChanged: () => void) {
     this.env = { ...env, now: () => (this.#clock ?? env).now() };
     this.peers = new Peers(env, transport);
@@ -168,7 +168,7 @@ export class Membership {
     if (this.isStopped) await this.#leave();
   }
 
-  /** Replaces the session after a peer has fenced this server. */
+  /** Replaces the session after its journal was closed. */
   async #rejoin(members: ShardManager): Promise<void> {
     // Acts only for the current session. If `members` is still starting, its next heartbeat calls `#rejoin` again.
     if (members !== this.session?.members || this.isStopped) return;

@@ -13,7 +13,7 @@ export const PEER_TIMEOUT_MS = 2_000;
 /** The time-out of an RPC that tests a peer. It is long, so that an overloaded peer does not seem unreachable. */
 export const SLOW_PEER_MS = 6_000;
 
-/** A larger answer is parsed only after `key.turn`, so that one API key cannot take all CPU time (Q10). */
+/** The parsing of a larger answer waits for its API key's time slice, so one key cannot take all CPU time (Q10). */
 const SMALL_ANSWER_BYTES = 8 * 1024;
 
 /** An RPC got no valid response. */

@@ -30,7 +30,7 @@ export function prefixCalls(self: Membership, router: Router): PrefixCalls {
    */
   async function broadcast(prefix: string): Promise<void> {
     const rows = await router.of(null, 'prefix', [prefix]);
-    // The prefix cleaner has removed the row meanwhile, so there is nothing to send. Owners learn that from the tables.
+    // The prefix cleaner has removed the row. Owners may still have older settings, until they read the tables.
     if (rows[0] === null) throw new QueueError('outcome-unknown');
     const written = Promise.all(rows.map((row) => row && untilWritten(self, 'prefix', row, row.version)));
     await written.finally(() => rows[0] && router.each('applyPrefix', [rows[0]]));

@@ -105,8 +105,8 @@ export class Router {
   }
 
   /**
-   * Runs a bulk call once for each shard. If an owner fails, the router retries only that owner's shards. So healthy
-   * owners do not repeat a redrive, discard or purge.
+   * Runs a bulk call at each owner, for its shards. If an owner fails, the router retries only that owner's shards. So
+   * healthy owners do not repeat a redrive, discard or purge.
    * @param next returns the arguments for the next owner, or null to stop. `isPartial` is true if an owner has failed
    * on a quarantined topic. `answers` then omits that owner's changes
    * @param order use `parallel` only for a repeatable call whose arguments do not depend on earlier answers
@@ -289,7 +289,7 @@ export class Router {
     return (this.#self.peers.call(server, method, args, timeoutMs) as Promise<A>).catch(() => null);
   }
 
-  /** Finds the owners of these topics. For a prefix, or without topics, that is every owner. */
+  /** Finds the owners of these topics, except suspect peers. A prefix, or `undefined`, selects all owners. */
   sourcesOf(topics: readonly string[] | undefined): Sources {
     const { members, store } = this.#self.joined;
     const isAny = topics === undefined || topics.some((name) => String(name).endsWith('*'));

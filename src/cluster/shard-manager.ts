@@ -41,7 +41,7 @@ export interface ShardManagerContext extends ShardMoverContext {
   heartbeat(idleMs: number): Promise<void>;
   /** Runs when a shard has a new owner, or a suspect peer has recovered. */
   onOwnersChanged(): void;
-  /** Runs when a peer has closed this server's journal. */
+  /** Runs when this server finds its journal closed. */
   onFenced(): void;
 }
 
@@ -176,7 +176,7 @@ export class ShardManager {
     return !this.#mover.isMoving && !this.isLoading && this.#isAllOwned;
   }
 
-  /** Why this server cannot serve all topics. Null: it can. */
+  /** Why this server is not ready. Null: it is ready. */
   get unreadyReason(): string | null {
     const { cut } = this.links;
     if (this.detector.isSelfOverdue) return 'the store does not confirm the commits of this server';

@@ -3,7 +3,7 @@ import { pause } from '../api/environment.ts';
 import { QueueError } from '../core/errors.ts';
 import type { Membership } from './membership.ts';
 
-/** The time-out for a row to reach the tables. The write-behind usually needs about a second. */
+/** The time-out for a row to reach the tables. The store usually writes it right after its commit. */
 const WRITTEN_MS = 15_000;
 const POLL_MS = { first: 5, longest: 100 };
 

@@ -2,7 +2,7 @@
  * The database clock is the time that all servers share for leases and due times. Their own clocks may therefore
  * differ.
  *
- * A server reads the nodes' clocks every few seconds and takes the median, so one wrong node of three that answer has
+ * A server reads the nodes' clocks every few seconds and takes the median. If three nodes answer, one wrong clock has
  * no effect. Between measurements, the time advances with this machine's monotonic clock. It never goes back.
  *
  * A node reads its clock at some moment between request and response. So a reading bounds the offset from both sides,
@@ -126,8 +126,8 @@ export class DatabaseClock {
   async measure(): Promise<void> {
     const readings = await this.#read();
     if (readings.length === 0) throw new StoreUnavailableError('no node of the database is up');
-    // Moves the offset as little as each reading allows. The true offset lies between `theirs - answeredAt` and `theirs
-    // - sentAt`. The first measurement takes the lower bound, because `now` can jump forward, but not back.
+    // Clamps the known offset to each reading's bounds: `theirs - answeredAt` and `theirs - sentAt`. The first
+    // measurement takes the lower bound, because `now` can jump forward, but not back.
     const known = this.#offset ?? Number.NEGATIVE_INFINITY;
     const offsets = readings
       .map(({ theirs, sentAt, answeredAt }) => Math.max(theirs - answeredAt, Math.min(known, theirs - sentAt)))

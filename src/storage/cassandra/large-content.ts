@@ -84,8 +84,8 @@ export class LargeContent {
   readonly #writer: TableWriter;
   readonly #runtime: Runtime;
   /**
-   * Paces the writes ahead of tasks that move to another row. A timer or a small call can start any number of them.
-   * Other content comes in a request, and its API key paces it.
+   * Throttles `writeAhead` for tasks that move to another row, because a timer or a small call can move any number of
+   * tasks. Other content arrives in requests, which the limits of their API keys already throttle.
    */
   readonly #window: TransferWindow;
   /** The latest content from `writeAhead`, by task and column (`cellOf`). `#takeAhead` claims it for a commit. */

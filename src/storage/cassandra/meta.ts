@@ -1,4 +1,4 @@
-/** The table `meta` holds the values that all servers of a keyspace must agree on. They never change. */
+/** The table `meta` holds the values that all servers of a keyspace must agree on. No server changes them. */
 import { KEYSPACE_SHARDS } from '../../core/bounds.ts';
 import { invalid, refused } from '../../core/errors.ts';
 import { StoreDamagedError } from '../store.ts';
@@ -19,8 +19,7 @@ export interface Format {
 /**
  * Stores the format in a new keyspace, unless another server was first. Then checks it against the stored one.
  * @returns the number of shards
- * @throws StoreDamagedError if a value is missing, the schema is too new, or rows were stored for another number of
- *   shards
+ * @throws StoreDamagedError if the schema is too new, or the number of shards is missing or contradicts stored rows
  * @throws QueueError `invalid-input` if the keyspace has another consistency, or another number of shards
  */
 export async function agreeOnFormat(connection: Connection, format: Format): Promise<number> {

@@ -58,7 +58,7 @@ export class RowBuffer {
   }
 
   /**
-   * Runs a read. Until it ends, the buffer evicts none of its rows that is unwritten now or is changed during the read.
+   * Runs a read, and pins its rows. Rows that are unwritten now, or change meanwhile, stay buffered until it ends.
    * @param keys a key for each topic that the read asks for. Null: it may return any row of the table
    */
   async during<T>(table: Table, keys: readonly object[] | null, read: () => Promise<T>): Promise<T> {

@@ -62,7 +62,7 @@ export interface View {
   readonly shards: readonly Shard[];
 }
 
-/** The only partition key in the tables `shard` and `server`. One partition lets one batch move several shards. */
+/** The partition key of all owners in `shard`, and all rows in `server`. So one batch can move several shards. */
 const PART = 'all';
 /**
  * The key of a marker row, which records the last change of the table. It sorts first, so a read of the whole table
@@ -291,8 +291,8 @@ export class ShardTable {
 
   /**
    * Deletes the rows and journals of former servers that own no shard.
-   * @param presumedDead the servers whose journals this call may close. The age of a commit alone proves no death,
-   * because this server's clock stays ahead after the database's clock was set back
+   * @param presumedDead the servers whose journals this call may close. An old revision does not prove that a server
+   *   is dead: after the database's clock is set back, this server's clock is ahead for a while
    */
   async cleanUp(presumedDead: readonly string[] = []): Promise<void> {
     const { servers } = await serversOf(this.#keyspace, this.#hadUnreadableJournal);

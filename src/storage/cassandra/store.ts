@@ -200,7 +200,7 @@ export class CassandraStore implements AuditableStore {
     return this.#buffer.during(table, null, async () => {
       const read = this.#rangeRead(table, '>', after);
       await read.fetch(limit);
-      // A fetch after an empty page skips a long run of deleted rows.
+      // Fetches once more after an empty page, because `RangeRead` then skips a long run of placeholders.
       if (!read.isEnd && read.rows().length === 0) await read.fetch(limit);
       const rows = read.rows() as unknown as readonly Rows[T][];
       return {

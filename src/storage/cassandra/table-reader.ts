@@ -84,7 +84,7 @@ export class TableReader {
    * @param place the key of any row in the partition
    * @param operator `>=` includes the row at `key`, and `>` begins after it
    * @param key null: from the beginning
-   * @param columns some short columns. Default: all columns
+   * @param columns `HEAD_COLUMNS` of the table. Default: all
    * @returns up to about `limit` rows, perhaps none. `last` is the last key that the page covers, or null at the end
    */
   async range(

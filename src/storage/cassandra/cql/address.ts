@@ -21,8 +21,8 @@ export interface CassandraAddress {
   /** The datacenter that this server connects to. Null: the cluster's only datacenter. */
   readonly dc: string | null;
   /**
-   * The replication factor of a new keyspace: one number for `dc`, or one for each datacenter. Null: three, or the
-   * number of nodes if that is lower.
+   * The replication factor: one number for `dc`, or one for each datacenter. An existing keyspace must not exceed it.
+   * Null: no check, and a new keyspace gets three copies, or one for each live node if that is fewer.
    */
   readonly replication: number | Readonly<Record<string, number>> | null;
   /**

@@ -133,7 +133,7 @@ export class CqlClient {
     return datacentersOf(this.#client.hosts);
   }
 
-  /** The nodes that are up, in a stable order. */
+  /** The live nodes that this server uses: local nodes first, and nodes with a recent time-out last. */
   get hosts(): readonly Host[] {
     return this.#policy.plan(this.keyspace, null).filter((host) => host.isUp());
   }
@@ -187,7 +187,7 @@ export class CqlClient {
     return (await this.#run(() => this.#send(statements))).rows;
   }
 
-  /** Changes the schema. All servers use the same node, because two nodes could create the same table under two ids. */
+  /** Changes the schema. A datacenter's servers use one node, because two nodes could give a table two ids. */
   async define(statement: string): Promise<void> {
     const [host] = this.hosts;
     const options: QueryOptions = { prepare: false, readTimeout: DEFINE_MS, ...(host === undefined ? {} : { host }) };

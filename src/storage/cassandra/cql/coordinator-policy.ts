@@ -27,7 +27,7 @@ export class RingOrderPolicy extends cassandra.policies.loadBalancing.LoadBalanc
 
   /**
    * @param dc this server's datacenter. Null: the cluster's only datacenter
-   * @param consistency `local` ignores other datacenters. `global` treats their nodes like local replicas
+   * @param consistency `local` ignores other datacenters. `global` also uses their nodes as coordinators
    * @param monotonic a clock that never goes back, in milliseconds
    */
   constructor(dc: string | null, consistency: 'local' | 'global', monotonic: () => number = () => performance.now()) {

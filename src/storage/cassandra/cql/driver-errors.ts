@@ -3,10 +3,10 @@
  *
  * - `unavailable`: Cassandra has not applied the write, and never will. The request was refused early, or never sent.
  * - `unknown`: Cassandra may apply the write, now or later. The request timed out, or its connection broke.
- * - `refused`: the statement is invalid, or its table does not exist.
+ * - `refused`: the statement is invalid, its table does not exist, or the error's class is not listed here.
  *
- * A doubtful error counts as `unknown`, which only causes a retry. A wrong `unavailable` would make the engine roll
- * back a commit that Cassandra has stored.
+ * An unlisted error code counts as `unknown`, which only causes a retry. A wrong `unavailable` would make the engine
+ * roll back a commit that Cassandra has stored.
  *
  * Codes: https://github.com/apache/cassandra/blob/trunk/doc/native_protocol_v4.spec, section 9
  */

@@ -90,7 +90,7 @@ async function settingsOf(client: CqlClient, log: StoreLog): Promise<readonly No
   }
 }
 
-/** Reads the clock of each node. @throws the first error if all nodes fail */
+/** Reads the clocks of up to `CLOCK_NODES` nodes. @throws the first error if all nodes fail */
 export async function readClocks(client: CqlClient): Promise<readonly ClockReading[]> {
   // Avoids CQL's `now()`, which stands still after a clock is set back, until the clock has caught up.
   const query = 'SELECT toUnixTimestamp(currentTimestamp()) AS now FROM system.local';
