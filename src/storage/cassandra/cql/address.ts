@@ -22,7 +22,7 @@ export interface CassandraAddress {
   readonly dc: string | null;
   /**
    * The replication factor: one number for `dc`, or one for each datacenter. An existing keyspace must not exceed it.
-   * Null: no check, and a new keyspace gets three copies, or one for each live node if that is fewer.
+   * Null: no check, and a new keyspace gets three copies, or one for each node if that is fewer.
    */
   readonly replication: number | Readonly<Record<string, number>> | null;
   /**

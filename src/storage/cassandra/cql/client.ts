@@ -133,6 +133,11 @@ export class CqlClient {
     return datacentersOf(this.#client.hosts);
   }
 
+  /** The number of nodes in a datacenter, including those that are down. */
+  nodesIn(dc: string): number {
+    return this.#client.hosts.values().filter(({ datacenter }) => datacenter === dc).length;
+  }
+
   /** The live nodes that this server uses: local nodes first, and nodes with a recent time-out last. */
   get hosts(): readonly Host[] {
     return this.#policy.plan(this.keyspace, null).filter((host) => host.isUp());

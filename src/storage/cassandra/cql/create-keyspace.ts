@@ -27,16 +27,14 @@ export async function createKeyspace(client: CqlClient, address: CassandraAddres
 
 /** The replication factor of each datacenter. @throws QueueError if a datacenter is unknown, or has too few nodes */
 function factorsFor(client: CqlClient, { replication }: CassandraAddress): Readonly<Record<string, number>> {
-  const nodes = (dc: string): number => client.hosts.filter((host) => host.datacenter === dc).length;
-  if (replication === null) return { [client.dc]: Math.min(COPIES, nodes(client.dc)) };
+  if (replication === null) return { [client.dc]: Math.min(COPIES, client.nodesIn(client.dc)) };
   const factors = typeof replication === 'number' ? { [client.dc]: replication } : replication;
   for (const [dc, count] of Object.entries(factors)) {
     if (!client.datacenters.includes(dc)) {
       throw invalid('replication', dc, 'one of the datacenters that are there', client.datacenters.join(' or '));
     }
-    const available = nodes(dc);
-    // Checks only this server's datacenter, because with local consistency `client.hosts` lacks the nodes of others.
-    if (dc === client.dc && count > available) {
+    const available = client.nodesIn(dc);
+    if (count > available) {
       const message = `${count} copies need ${count} nodes, but ${dc} has only ${available}. Add nodes, or write replication=${available}`;
       throw refused('replication', message);
     }
