@@ -127,7 +127,7 @@ export class LeaseFanOut {
     const { signal, waitMs = 0, precedesWait = false, ...immediate } = request;
     const startedAt = this.#env.monotonic();
     const isOver = () => signal?.aborted || isStopped();
-    // Gives prefetch-only calls (`ahead` equals `max`) their own entry in `#rotations`. With a shared entry, server A
+    // Gives prefetch-only calls (`ahead` >= `max`) their own entry in `#rotations`. With a shared entry, server A
     // could get all normal calls, and B only prefetches. B's topics that forbid prefetching would then starve.
     const key = isPrefetchOnly(request) ? `${selection.key} ahead` : selection.key;
     for (;;) {
@@ -328,7 +328,7 @@ function noneUnlessBusy(error: unknown): readonly number[] {
 const fills = (counts: readonly number[], { max = 1 }: LeaseRequest): boolean =>
   counts.reduce((sum, count) => sum + count, 0) >= max;
 
-const isPrefetchOnly = ({ ahead, max = 1 }: LeaseRequest): boolean => ahead === max;
+const isPrefetchOnly = ({ ahead = 0, max = 1 }: LeaseRequest): boolean => ahead >= max;
 
 const rotationOf = ({ selection, tier }: Round): string => `${selection}${tier ?? ''}`;
 
