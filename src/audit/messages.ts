@@ -152,7 +152,8 @@ async function point(audit: Audit, key: string, before: MessageRow | null, task:
   const hold = isHeld(task) ? before : null;
   const after = {
     ...{ topic: task.topic, key, uid: task.uid, place: placeOf(task), version: (before?.version ?? 0) + 1 },
-    ...(isDead(task) ? { settledAt: task.changedAt, keepUntil: task.keepUntil } : { settledAt: null, keepUntil: null }),
+    // The engine sets `keepUntil` when the task ends, also for a dead letter. It depends on the dedup window.
+    ...{ settledAt: isDead(task) ? task.changedAt : null, keepUntil: null },
     ...{ generation, heldBy: hold?.heldBy ?? null, heldDueAt: hold?.heldDueAt ?? null },
   };
   await audit.repair({ table: 'message', before, after });
