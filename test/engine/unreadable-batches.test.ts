@@ -46,6 +46,13 @@ test('a purge of a prefix purges the readable topics, and then reports an unread
   expect((await queue.topic('healthy')).counts.ready).toBe(0);
 });
 
+test('an enqueue into an unreadable topic stores the tasks of its other topics', async () => {
+  const { server, queue } = await started(NO_ROOM);
+  await makeUnreadable(server, ['damaged']);
+  const results = await queue.enqueueMany(['damaged', 'healthy'].map((topic) => ({ topic, payload: 1 })));
+  expect(results).toMatchObject([{ code: 'topic-damaged' }, { id: expect.any(String) }]);
+});
+
 test('a lease call that names an unreadable topic gets the tasks of its other topics', async () => {
   const { server, queue } = await started(NO_ROOM);
   await queue.enqueue('healthy', { payload: 1 });

@@ -23,11 +23,12 @@ export function endAttempt(
 ): Promise<TaskInfo> {
   const reason = checkReason(options.reason, '/reason') ?? 'an operator ended the attempt';
   const { state, env } = engine;
-  const jitter = env.random();
+  // Declared outside the decision, so that each of its runs has the same due time (`Item.receivedAt`).
+  const [askedAt, jitter] = [env.now(), env.random()];
   const locate = (topic: Topic, now: number) => findIf(state, topic, id, options, now);
   return describeTask(engine, name, locate, (task, topic, now) => {
     if (isDelayed(task) || task.status !== 'leased') throw new QueueError('task-not-leased');
-    const waitMs = backoffMs(task.attempt, topic.settings, jitter);
+    const waitMs = askedAt + backoffMs(task.attempt, topic.settings, jitter) - now;
     fail(engine, topic, task, { outcome: 'aborted', reason, waitMs, byWorker: false }, now);
     return find(state, topic, id, now);
   });

@@ -13,6 +13,7 @@ import { jsonText, type Payload } from '../../core/json.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { messageIdKey, shardOf } from '../../core/message-keys.ts';
 import { checkTopic } from '../../core/names.ts';
+import { DEFAULT_SETTINGS } from '../../core/settings.ts';
 import { faultsOf } from '../damaged-topics.ts';
 import type { Engine } from '../engine.ts';
 import { forAll } from '../state/cache-miss.ts';
@@ -70,11 +71,13 @@ export async function enqueueMany(
     for (const [topic, fault] of faultsOf(error)) faults.set(topic, fault);
     return faults.size > known;
   };
+  // A topic with a fault may fail to load.
+  const settingsOf = (topic: string) => (faults.has(topic) ? DEFAULT_SETTINGS : state.topic(topic).settings);
   const decideOn = ({ topic: topicName, position }: Item, task: Checked, isTopicFull: boolean): EnqueueResult => {
-    const topic = state.topic(topicName);
     if (task instanceof QueueError) return refusal(task);
-    const damage = faults.get(topicName) ?? topic.damage;
+    const damage = faults.get(topicName) ?? state.topic(topicName).damage;
     if (damage !== null) return refusal(damageError({ name: topicName, damage }));
+    const topic = state.topic(topicName);
     isStoreFull ??= store.isFull();
     const call = { topic, now, uids, isStoreFull, isTopicFull, isRetry: isRetry && producer === undefined };
     return enqueueOne(engine, call, task, position);
@@ -86,7 +89,7 @@ export async function enqueueMany(
     const fullTopics = new Set<string>();
     const answerOf = (item: Item, at: number): Answer => {
       const { topic, input, position } = item;
-      item.checked ??= check(input, position, null, state.topic(topic).settings, now, engine.maxPayloadBytes);
+      item.checked ??= check(input, position, null, settingsOf(topic), now, engine.maxPayloadBytes);
       const { checked } = item;
       const decide = (): EnqueueResult => earlier[at]?.result ?? decideOn(item, checked, fullTopics.has(topic));
       const receipt = receipts.get(item.shard);
@@ -144,14 +147,15 @@ function load(
   now: number,
 ): Map<number, Receipt> {
   const receipts = new Map<number, Receipt>();
-  const messages = items.flatMap(({ topic, input: { messageId } }) =>
-    typeof messageId === 'string' && messageId.length <= MESSAGE_ID_BYTES && !faults.has(topic)
+  const sound = items.filter(({ topic }) => !faults.has(topic));
+  const messages = sound.flatMap(({ topic, input: { messageId } }) =>
+    typeof messageId === 'string' && messageId.length <= MESSAGE_ID_BYTES
       ? [{ topic, key: messageIdKey(messageId) }]
       : [],
   );
   const shards = name === null ? [] : [...new Set(covered.map(({ shard }) => shard))];
   const reads = [
-    () => forAll([...new Set(items.map(({ topic }) => topic))], (topic) => state.topic(topic)),
+    () => forAll([...new Set(sound.map(({ topic }) => topic))], (topic) => state.topic(topic)),
     () => state.need('message', messages),
     () => forAll(shards, (shard) => receipts.set(shard, new Receipt(state, { name: name!, shard }, now))),
   ];
