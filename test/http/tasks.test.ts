@@ -88,6 +88,12 @@ describe('POST /v1/topics/{topic}/tasks', () => {
     expect(new Set([...ids(first), ...ids(other)]).size).toBe(4);
   });
 
+  it('refuses a reused Idempotency-Key also if the first task of its call is not stored', async () => {
+    const send = (payload: string) => enqueueOnce('e11b', 'call-1', { payload: 0, priority: 99 }, { payload });
+    expect((await send('two')).json.tasks).toMatchObject([{ id: null }, { deduplicated: false }]);
+    expectProblem(await send('other'), 422, 'idempotency-key-reused');
+  });
+
   it('refuses an Idempotency-Key that comes with other payloads, and enqueues nothing', async () => {
     const send = (...payloads: readonly unknown[]) =>
       enqueueOnce('e11', 'call-1', ...payloads.map((payload) => ({ payload })));

@@ -11,9 +11,9 @@ const CONCURRENT_READS = 8;
  * Refuses a call whose Idempotency-Key was used before with other payloads. Otherwise the queue would deduplicate the
  * call, and the new payloads would be lost.
  *
- * If the first task is not stored, the key counts as new. So a new key costs one look-up. The check skips later tasks
- * that are past their retention, and tasks whose payload a worker may have replaced.
+ * The check skips tasks that are past their retention, and tasks whose payload a worker may have replaced.
  *
+ * @param mayBeNew whether the key counts as new if its first task is not stored. So a new key costs one look-up
  * @returns whether the key is known
  * @throws QueueError `idempotency-key-reused`
  */
@@ -22,6 +22,7 @@ export async function checkRepetition(
   topic: string,
   key: string,
   tasks: readonly TaskInput[],
+  mayBeNew = true,
 ): Promise<boolean> {
   // Checks only tasks without a message id, because only those are deduplicated by the Idempotency-Key.
   const keyed = tasks.flatMap(({ messageId, payload }, index) => (messageId === undefined ? [{ index, payload }] : []));
@@ -33,7 +34,7 @@ export async function checkRepetition(
   if (first === undefined) return false;
   const answer = await differs(first);
   // The key is new, or its first task was refused or is past its retention.
-  if (answer === null) return false;
+  if (answer === null && mayBeNew) return false;
   if (answer) throw reused(key, first.index);
   for (let at = 0; at < others.length; at += CONCURRENT_READS) {
     const some = others.slice(at, at + CONCURRENT_READS);

@@ -43,9 +43,9 @@ const taskHandlers: HandlersOf<'enqueue' | 'enqueueMany' | 'tasks'> = {
       idempotencyKey === undefined ? undefined : { idempotencyKey },
     );
     throwIfAllRefused(tasks);
-    // Compares the payloads again if a concurrent call has used the same Idempotency-Key since the first check.
+    // Compares the payloads again if the key was not new: a concurrent call has used it, or its first task is gone.
     if (isNewKey && tasks.some(({ deduplicated }, at) => deduplicated && inputs[at]!.messageId === undefined))
-      await checkRepetition(queue, topic, idempotencyKey, inputs);
+      await checkRepetition(queue, topic, idempotencyKey, inputs, false);
     return { tasks };
   },
 
