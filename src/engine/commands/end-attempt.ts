@@ -23,7 +23,7 @@ export function endAttempt(
 ): Promise<TaskInfo> {
   const reason = checkReason(options.reason, '/reason') ?? 'an operator ended the attempt';
   const { state, env } = engine;
-  // Declared outside the decision, so that each of its runs has the same due time (`Item.receivedAt`).
+  // Declared outside the decision, so that its reruns agree on the due time (see `receivedAt` in `settle.ts`).
   const [askedAt, jitter] = [env.now(), env.random()];
   const locate = (topic: Topic, now: number) => findIf(state, topic, id, options, now);
   return describeTask(engine, name, locate, (task, topic, now) => {

@@ -131,7 +131,7 @@ export class FeedCache {
     return feed;
   }
 
-  /** Sorts feeds, the least recently used first. @returns each with the size of its API key's feeds from there on */
+  /** Sorts feeds, the least recently used first. `ofKey` is the size of a feed plus all newer ones of its API key. */
   #oldestFirst(feeds: readonly Feed[], sizeOf: (feed: Feed) => number): { feed: Feed; ofKey: number }[] {
     const sizes = new Map<KeyShare | undefined, number>();
     const withSize = (feed: Feed) => {
