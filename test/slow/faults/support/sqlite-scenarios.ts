@@ -202,6 +202,8 @@ const doubled: SqliteScenario = {
     const proxy = new DoublingProxy(sqlite.server.url);
     try {
       // The proxy discards one response of each lease call, so those tasks return only when their leases expire.
+      // Some tasks lapse ten times in a row. With the default back-off, they would then wait for minutes.
+      await sqlite.server.queue.configure('*', { backoffMs: 0 });
       const options = { keys: true, leaseMs: SHORT_LEASE_MS };
       const clients = twoClients(measure, await proxy.listen(), options);
       return await underLoad(this, measure, clients, async (note) => {
