@@ -192,7 +192,7 @@ function settleStep(engine: Engine, items: readonly Item[], maxItems: number) {
   const now = env.now();
   const answers = forAll(step, (item, at) => {
     const answer = settleOne(engine, item, now);
-    if (!answer.ok) keepOrder(engine, item, sorted.slice(at + 1), now);
+    if (!answer.ok) keepOrder(engine, sorted, at, now);
     return answer;
   });
   return { sorted, answers };
@@ -201,14 +201,15 @@ function settleStep(engine: Engine, items: readonly Item[], maxItems: number) {
 /**
  * Keeps an ordered topic in order after a refused report has left its task leased. If the call also acks later tasks of
  * the same lease, releases the later tasks. Otherwise they would overtake the task, which may run again.
- * @param later the next reports of the call
  */
-function keepOrder(engine: Engine, { kind, token }: Item, later: readonly Item[], now: number): void {
-  const [topic, row] = [engine.state.topic(token.place.topic), engine.state.get('task', token.place)];
+function keepOrder(engine: Engine, items: readonly Item[], refusedAt: number, now: number): void {
+  const { kind, token } = items[refusedAt]!;
+  const topic = engine.state.topic(token.place.topic);
   if (!topic.settings.ordered || topic.damage !== null || kind === 'extend' || kind === 'progress') return;
+  const row = engine.state.get('task', token.place);
   const isOvertaking = ({ kind, token: { place, leaseId } }: Item): boolean =>
     kind === 'ack' && place.topic === topic.name && leaseId === token.leaseId;
-  if (row?.status === 'leased' && row.leaseId === token.leaseId && later.some(isOvertaking))
+  if (row?.status === 'leased' && row.leaseId === token.leaseId && items.slice(refusedAt + 1).some(isOvertaking))
     releaseFollowers(engine, topic, row, true, now);
 }
 
