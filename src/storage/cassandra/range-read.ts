@@ -68,6 +68,12 @@ export class RangeRead {
       .sort((a, b) => compareRows(table, a, b));
   }
 
+  /** The first `limit` of `rows`, and the last key that they cover. Null: they reach the end of the range. */
+  page(limit: number): { readonly rows: readonly Row[]; readonly last: Row | null } {
+    const rows = this.rows();
+    return { rows: rows.slice(0, limit), last: rows.length > limit ? rows[limit - 1]! : this.last };
+  }
+
   #covers(key: object): boolean {
     const [table, from] = [this.#table, this.#from];
     if (this.last !== null && compareRows(table, key, this.last) > 0) return false;

@@ -190,9 +190,8 @@ export class CassandraStore implements AuditableStore {
     return this.#buffer.during('delayed', [from], async () => {
       const read = this.#rangeRead('delayed', '>=', from);
       await read.fetch(limit, onlyHeads ? HEAD_COLUMNS.delayed : undefined);
-      const rows = read.rows() as readonly Rows['delayed'][];
-      const last = rows.length > limit ? rows[limit - 1]! : (read.last as KeyOf<'delayed'> | null);
-      return { rows: rows.slice(0, limit), next: last && delayedAfter(last) };
+      const { rows, last } = read.page(limit);
+      return { rows: rows as readonly Rows['delayed'][], next: last && delayedAfter(last as KeyOf<'delayed'>) };
     });
   };
 
@@ -202,11 +201,7 @@ export class CassandraStore implements AuditableStore {
       await read.fetch(limit);
       // Fetches once more after an empty page, because `RangeRead` then skips a long run of placeholders.
       if (!read.isEnd && read.rows().length === 0) await read.fetch(limit);
-      const rows = read.rows() as unknown as readonly Rows[T][];
-      return {
-        rows: rows.slice(0, limit),
-        last: (rows.length > limit ? rows[limit - 1] : read.last) as KeyOf<T> | null,
-      };
+      return read.page(limit) as unknown as Page<T>;
     });
   }
 
