@@ -65,13 +65,13 @@ const entryOutcomeOf = (value: unknown): Outcome => rejectionOf(value) ?? outcom
 
 /**
  * Returns the failure in a rejected entry of `Promise.allSettled`, or null. Without this check, the entry would count
- * as a result, and complete the failed task. A handler's own result can have the same shape, so the reason must have
- * a `message`, as an error has.
+ * as a result, and complete the failed task. A handler's own result can have the same shape, so the reason must be
+ * an Error, or have a `message`.
  */
 function rejectionOf(value: unknown): Outcome | null {
   if (!value || read(value, 'status') !== 'rejected') return null;
   const error = read(value, 'reason');
-  return typeof read(error, 'message') === 'string' ? { error } : null;
+  return isError(error) || typeof read(error, 'message') === 'string' ? { error } : null;
 }
 
 /** The parts of a subscriber that its runner uses. */
