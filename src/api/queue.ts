@@ -118,7 +118,8 @@ export interface TaskFlow {
    *
    * @returns one result for each task, in order. A refused task has the `id` null, and a `code` such as `topic-invalid`
    * @throws QueueError `invalid-input` if the whole call is malformed. Nothing was written then
-   * @throws QueueError `sequence-reused`, `store-unavailable`, `outcome-unknown`, `shutting-down`
+   * @throws QueueError `sequence-reused`. With several servers, the tasks of other servers may be stored all the same
+   * @throws QueueError `store-unavailable`, `outcome-unknown`, `shutting-down`
    */
   enqueueMany(tasks: readonly TopicTask[], options?: EnqueueManyOptions): Promise<readonly EnqueueResult[]>;
   /** Leases ready tasks, at most `max`. If none is ready, waits up to `waitMs`, and then returns an empty list. */

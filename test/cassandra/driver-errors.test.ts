@@ -17,6 +17,7 @@ describe('the verdict on a driver error', () => {
     ['a node whose connections are gone', new Error('No connection available'), 'unavailable'],
     ['a wrong password', new errors.AuthenticationError('no'), 'unavailable'],
     ['silence', new errors.OperationTimedOutError('late'), 'unknown'],
+    ['a response that the driver cannot parse', new errors.DriverInternalError('parsing frame'), 'unknown'],
     ['a connection lost on the way', Object.assign(new Error('reset'), { isSocketError: true }), 'unknown'],
     [
       'a connection lost before it was written',

@@ -44,6 +44,8 @@ export function verdictOf(error: unknown): Verdict {
   if (error instanceof cassandra.errors.BusyConnectionError) return 'unavailable';
   if (error instanceof cassandra.errors.AuthenticationError) return 'unavailable';
   if (error instanceof cassandra.errors.OperationTimedOutError) return 'unknown';
+  // The driver may have failed to parse the response, so the node may have applied the write.
+  if (error instanceof cassandra.errors.DriverInternalError) return 'unknown';
   if (error instanceof cassandra.errors.ResponseError) return verdictOfResponse(detailsOf(error));
   const { isSocketError, requestNotWritten, message } = detailsOf(error);
   // The driver throws a plain error if it fails before sending, while it prepares the statement.
