@@ -31,6 +31,17 @@ export class FairSemaphore {
     );
   }
 
+  /** Runs `work` while it holds one unit of the capacity. */
+  async run<T>(name: string, work: () => Promise<T>): Promise<T> {
+    const turn = this.reserve(name, 1);
+    if (turn !== null) await turn;
+    try {
+      return await work();
+    } finally {
+      this.release(1);
+    }
+  }
+
   release(amount: number): void {
     this.#free += amount;
     while (this.#free > 0 && this.hasWaiters) this.#line.take()();

@@ -28,6 +28,19 @@ test('the retries of many topics do not pile up requests at a silent index', asy
   expect(new Set(await Promise.all(retries))).toEqual(new Set([0]));
 });
 
+test('timers in a thousand different hours leave room for commits on the connection', async () => {
+  const { database, indexes } = (await memoryKeyspace()).keyspace;
+  const answer = deferred<void>();
+  const write = vi.spyOn(database, 'write').mockReturnValue(answer.promise);
+  const logs = Array.from({ length: 1_000 }, (_, at) => ({ ...log(`t${at}`, 5), timerAt: at * KNOBS.timerPeriodMs }));
+  const writing = Promise.all(logs.flatMap((row) => entryWrites(null, row, 1)).map((entry) => indexes.write(entry)));
+  await expect.poll(() => write.mock.calls.length).toBeGreaterThan(0);
+  expect(write.mock.calls.length).toBeLessThanOrEqual(4 * KNOBS.concurrentBatches);
+  answer.resolve();
+  await writing;
+  expect(write.mock.calls.length).toBeGreaterThan(1_000);
+});
+
 test('an index write does not fail with another partition of its shard', async () => {
   const { database, indexes } = (await memoryKeyspace()).keyspace;
   vi.spyOn(database, 'write').mockImplementation(async ([first]) => {

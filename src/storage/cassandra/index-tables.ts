@@ -10,6 +10,7 @@
  * its limit counts only live rows. So a fraction of the deletions write a *marker* instead: a live row that expires.
  * Markers count towards the limit, which bounds the tombstones that one read skips.
  */
+import { FairSemaphore } from '../../core/fair-semaphore.ts';
 import { groupBy } from '../../core/group-by.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { bucketOf, shardOf } from '../../core/message-keys.ts';
@@ -31,6 +32,9 @@ import { ACTIVE, GRACE_S, WAKE } from './wide-tables.ts';
 
 /** The `listedAt` of a deletion marker: an expiring row that is written instead of a tombstone. */
 const MARKER = -1;
+
+/** The limit of concurrent index batches, as a multiple of the limit for rows. Index batches are much smaller. */
+const SLOTS_PER_ROW_BATCH = 4;
 
 const periodOf = (at: number): number => Math.floor(at / KNOBS.timerPeriodMs);
 
@@ -73,9 +77,15 @@ export class IndexTables {
     this.#breaker = breaker;
     this.#reads = reads;
     this.#shards = shards;
-    const writeAll = async (mutations: readonly Mutation[]) =>
-      new Map(Array.from(groupBy(mutations, partitionOf), ([partition, batch]) => [partition, database.write(batch)]));
-    this.#writers = Array.from({ length: shards }, () => batched(runtime, KNOBS.batchRows, writeAll));
+    // Limits concurrent batches, so that commits do not queue behind them (Q10). Publishers choose the due times, so
+    // each timer can lie in a partition of its own.
+    const slots = new FairSemaphore(SLOTS_PER_ROW_BATCH * KNOBS.concurrentBatches);
+    this.#writers = Array.from({ length: shards }, (_, shard) => {
+      const send = (batch: readonly Mutation[]) => slots.run(`${shard}`, () => database.write(batch));
+      const writeAll = async (mutations: readonly Mutation[]) =>
+        new Map(Array.from(groupBy(mutations, partitionOf), ([partition, batch]) => [partition, send(batch)]));
+      return batched(runtime, KNOBS.batchRows, writeAll);
+    });
   }
 
   async active(shard: number, lane: number, from: string, limit: number): Promise<ActivePage> {

@@ -91,8 +91,7 @@ export class TableWriter {
     const writeEntries = () =>
       Promise.all(entries.map((write) => this.#indexes.write(write).then(() => finish([write]))));
     await Promise.all([this.#writeRows(rows, isRetry, finish), isRetry ? null : writeEntries()]);
-    // Limits the concurrency of index retries. Unlike first attempts, they rarely share a request, so thousands of them
-    // would fill the connection and delay commits.
+    // Gives index retries only the slots for retries. Otherwise those of a hanging partition would delay first attempts.
     if (isRetry && entries.length > 0) await this.#inSlot(entries[0]!, isRetry, writeEntries);
   }
 
@@ -127,16 +126,10 @@ export class TableWriter {
    * Runs `send` within the limit of concurrent writes. Shards take turns, so that a shard with many rows does not delay
    * the move of another. A shard's index writes queue separately from its rows.
    */
-  async #inSlot(first: Write, isRetry: boolean, send: () => Promise<unknown>): Promise<void> {
+  #inSlot<T>(first: Write, isRetry: boolean, send: () => Promise<T>): Promise<T> {
     const slots = isRetry ? this.#retrySlots : this.#slots;
     const shard = shardOfWrite(first, this.#shards);
-    const turn = slots.reserve(isIndexWrite(first) ? `${shard} indexes` : `${shard}`, 1);
-    if (turn !== null) await turn;
-    try {
-      await send();
-    } finally {
-      slots.release(1);
-    }
+    return slots.run(isIndexWrite(first) ? `${shard} indexes` : `${shard}`, send);
   }
 
   /**
