@@ -3,6 +3,7 @@ import { once } from 'node:events';
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { QueueError } from '../core/errors.ts';
+import type { Warn } from '../core/throttled-warnings.ts';
 import { PEER_CONTENT_TYPE, PEER_PATH, type PeerAnswers } from '../core/wire.ts';
 import type { PeerResponse } from './peer-client.ts';
 
@@ -11,8 +12,9 @@ export async function listenForPeers(
   queue: PeerAnswers,
   host: string,
   port: number,
+  warn: Warn,
 ): Promise<{ readonly url: string; readonly close: () => void }> {
-  const server = createServer((request, response) => void answer(queue, request, response));
+  const server = createServer((request, response) => void answer(queue, request, response, warn));
   server.listen(port, host);
   await once(server, 'listening');
   // The listener must not keep a program alive that never calls `stop`.
@@ -25,7 +27,12 @@ export async function listenForPeers(
   return { url, close };
 }
 
-async function answer(queue: PeerAnswers, request: IncomingMessage, response: ServerResponse): Promise<void> {
+async function answer(
+  queue: PeerAnswers,
+  request: IncomingMessage,
+  response: ServerResponse,
+  warn: Warn,
+): Promise<void> {
   const ending = new AbortController();
   let unsent = (): void => {};
   response.once('close', () => {
@@ -35,7 +42,7 @@ async function answer(queue: PeerAnswers, request: IncomingMessage, response: Se
   const method = request.url?.startsWith(`${PEER_PATH}/`) ? request.url.slice(PEER_PATH.length + 1) : null;
   const secret = request.headers.authorization?.replace(/^Bearer /, '') ?? '';
   const readBody = async () => Buffer.concat(await request.toArray());
-  const answer = await respond(queue, { method, secret, readBody, signal: ending.signal });
+  const answer = await respond(queue, { method, secret, readBody, signal: ending.signal }, warn);
   unsent = answer.unsent;
   const type = answer.status === 200 ? PEER_CONTENT_TYPE : 'application/json';
   if (response.destroyed) unsent();
@@ -54,12 +61,14 @@ interface IncomingCall {
 export async function respond(
   queue: PeerAnswers,
   { method, secret, readBody, signal }: IncomingCall,
+  warn: Warn,
 ): Promise<PeerResponse & { unsent(): void }> {
   try {
     if (method === null) throw new QueueError('not-found');
     if (!queue.knows(secret)) throw new QueueError('unauthenticated');
     return { status: 200, ...(await queue.answer(method, await readBody(), signal)) };
   } catch (error) {
+    if (!(error instanceof QueueError) && !signal.aborted) warn({ err: error, method }, 'failed to answer a peer');
     const { code, detail, issues } = error instanceof QueueError ? error : new QueueError('internal');
     return { status: 500, body: Buffer.from(JSON.stringify({ code, detail, errors: issues })), unsent: () => {} };
   }

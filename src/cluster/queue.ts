@@ -139,7 +139,7 @@ export class ClusterQueue extends RoutedQueue implements Queue {
    */
   async listen(host: string, port: number): Promise<void> {
     const { listenForPeers } = await import('./embedded-rpc-server.ts');
-    const { url, close } = await listenForPeers(this.peers, host, port);
+    const { url, close } = await listenForPeers(this.peers, host, port, this.#self.warn);
     this.#closeListener = close;
     const step = async () => this.leasedCount > 0 && this.endLeasesOfKeys(await this.keys.ended());
     const job = { action: 'release the leases of revoked keys', pauseMs: 1_000, step };

@@ -28,7 +28,7 @@ test.each([
         const [, [caller]] = fromWire(body) as [unknown, [string]];
         return { body: toWire(links.isUnreachable(caller)), unsent: () => {} };
       };
-      const { url, close } = await listenForPeers({ present: [], knows: () => true, answer }, '127.0.0.1', 0);
+      const { url, close } = await listenForPeers({ present: [], knows: () => true, answer }, '127.0.0.1', 0, () => {});
       onTestFinished(() => peers.close().then(close));
       return { name, url, links };
     }),

@@ -1,5 +1,6 @@
 /** The simulated network between servers. It carries their RPCs over links that can be slow, silent or refusing. */
 
+import { silentLogger } from '../../../../src/api/logger.ts';
 import { respond } from '../../../../src/cluster/embedded-rpc-server.ts';
 import {
   type PeerRequest,
@@ -135,7 +136,8 @@ export class Network {
       this.#carry(exchange, to, async () => {
         const call = { method, secret: peer.secret, readBody: async () => body, signal: closed.signal };
         // `serve` counts calls in progress. Skips it for `ready`, a long poll that would keep `Servers.idle` false.
-        const response = await (method === 'ready' ? respond(answers, call) : to.serve(() => respond(answers, call)));
+        const answer = () => respond(answers, call, silentLogger.warn);
+        const response = await (method === 'ready' ? answer() : to.serve(answer));
         if (method !== 'ping')
           this.#trace(() => `server ${to.id}: answers ${from.id} ${method} ${body} → ${response.body}`);
         if (closed.signal.aborted) return response.unsent();
