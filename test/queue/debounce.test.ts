@@ -29,6 +29,16 @@ test('`why` names no time for a task that waits for the running one', async ({ w
   expect((await world.queue.why('t')).blockers).toMatchObject([{ code: 'no-ready-task', until: null }]);
 });
 
+test('a task that waited for an expired one expires in its turn', async ({ world }) => {
+  await debounce(world, 1, { ttlMs: 10_000 });
+  const [running] = await leaseAll(world);
+  await debounce(world, 2, { ttlMs: 20_000, priority: 4 });
+  // The new priority gives the first task a new row, in the log that the second one will enter.
+  await world.queue.settle({ nack: [{ leaseId: running!.leaseId, delayMs: 0, priority: 4 }] });
+  await world.env.advance(60_000);
+  expect((await world.queue.topic('t')).counts).toMatchObject({ ready: 0, delayed: 0 });
+});
+
 test('a task waits at most maxDelayMs, and then keeps its turn', async ({ world }) => {
   const timing = { delayMs: 1_000, maxDelayMs: 2_500 };
   for (const payload of [1, 2, 3]) {

@@ -87,8 +87,9 @@ function expireStep(
 ): Progress | null {
   const now = engine.env.now();
   const from = Math.max(start.from, log.scanCursor);
-  const blockEnd = Math.min((block + 1) * KNOBS.stepRows, log.nextId);
-  const to = Math.min(blockEnd, from + maxRows, from + stepSize(log, from));
+  // The block can grow during the step: an expired task releases the debounced task that has waited for it.
+  const blockEnd = (): number => Math.min((block + 1) * KNOBS.stepRows, log.nextId);
+  const to = Math.min(blockEnd(), from + maxRows, from + stepSize(log, from));
   const due: TaskRow[] = [];
   let { earliest } = start;
   for (let id = from; id < to; id++) {
@@ -100,7 +101,7 @@ function expireStep(
     else earliest = Math.min(earliest, at);
   }
   forAll(due, (row) => handleDeadline(engine, log, row, now));
-  if (to < blockEnd) return { ...start, from: to, earliest };
+  if (to < blockEnd()) return { ...start, from: to, earliest };
   if (expiries.timeOf(block) !== start.dueAt) return null;
   if (earliest === Number.POSITIVE_INFINITY) expiries.delete(block, engine.state.undo);
   else expiries.set(block, earliest, engine.state.undo);
