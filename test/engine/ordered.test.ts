@@ -173,6 +173,28 @@ test('tasks keep their places when they change, and delayed ones come in when th
   expect(await drain(server)).toEqual(['new', 2, 3, 'later', 4]);
 });
 
+test('a delay for a task that was taken back does not hold up the task before it', async () => {
+  const { server, queue } = await withOrders();
+  const [, second] = await put(server, 1, 2, 3);
+  const [first] = await lease(server, SEVERAL);
+  await queue.settle({ nack: [{ leaseId: first!.leaseId, delayMs: 0 }] });
+  await queue.reschedule('orders/1', second!, { delayMs: 60_000 });
+  expect(await drain(server)).toEqual([1, 3]);
+  await server.pass(60_100);
+  expect(await drain(server)).toEqual([2]);
+});
+
+test('a snoozed task keeps its place when it is delayed further', async () => {
+  const { server, queue } = await withOrders();
+  const [id] = await put(server, 1, 2);
+  const [first] = await lease(server);
+  await queue.settle({ release: [{ leaseId: first!.leaseId, delayMs: 1_000 }] });
+  await queue.reschedule('orders/1', id!, { delayMs: 60_000 });
+  expect(await drain(server)).toEqual([]);
+  await server.pass(60_100);
+  expect(await drain(server)).toEqual([1, 2]);
+});
+
 test('tasks that a topic had before it became ordered come first', async () => {
   const { server, queue } = await started();
   for (const priority of [0, 9, 5]) await queue.enqueue('a', { payload: priority, priority });

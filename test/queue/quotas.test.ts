@@ -195,6 +195,23 @@ describe('a store with a size limit', () => {
     expect(await outcomesOf(queue, [{ payload }])).toEqual(['in']);
   });
 
+  test('refuses the changes that would leave an old row behind, and no others', async () => {
+    const { queue } = await testQueue({ maxBytes: 2 ** 20 });
+    const ready = await queue.enqueue('t', { payload: 1, messageId: 'ready' });
+    const delayed = await queue.enqueue('t', { payload: 1, messageId: 'delayed', delayMs: 60_000 });
+    await queue.enqueue('t', { payload: 'x'.repeat(1_000_000) });
+    const replacing = { payload: 2, onDuplicate: 'replace' } as const;
+    const outcomes = await outcomesOf(queue, [
+      { ...replacing, messageId: 'ready' },
+      { ...replacing, messageId: 'ready', priority: 9 },
+      { ...replacing, messageId: 'ready', delayMs: 1_000 },
+      { ...replacing, messageId: 'delayed', delayMs: 90_000 },
+    ]);
+    expect(outcomes).toEqual(['in', 'store-full', 'store-full', 'in']);
+    await expect(queue.reschedule('t', ready.id!, { priority: 9 })).rejects.toMatchObject({ code: 'store-full' });
+    expect(await queue.reschedule('t', delayed.id!, { delayMs: 0 })).toMatchObject({ state: 'ready' });
+  });
+
   test('a schedule counts the runs that a full topic has refused as missed', async ({ queue, env }) => {
     await queue.configure('ticks', { maxWaiting: 2 });
     await queue.setSchedule('s', { topic: 'ticks', pattern: '* * * * *', payload: 'tick' });

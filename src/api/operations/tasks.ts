@@ -88,7 +88,7 @@ export const TASK_OPERATIONS = {
     summary: 'Change the priority or the due time of a waiting task',
     http: 'PATCH /v1/topics/:topic/tasks/:id', tag: 'tasks', roles: ['produce', 'admin'],
     params: [TOPIC, TASK_ID], query: S.TaskPrecondition, body: S.RescheduleBody, output: S.TaskInfo,
-    errors: ['topic-invalid', 'task-not-found', 'task-settled', 'task-leased', 'task-changed', 'outcome-unknown'],
+    errors: ['topic-invalid', 'task-not-found', 'task-settled', 'task-leased', 'task-changed', 'store-full', 'outcome-unknown'],
     route: 'topic', scope: 'topic', writes: true,
     // With `ifState`, the first call may change the task's state, so that a retry would fail the precondition.
     repeatable: (_topic: string, _id: string, change?: Infer<typeof S.TaskPrecondition>) => change?.ifState === undefined,

@@ -11,7 +11,7 @@ import { replaceContent } from '../state/task-content.ts';
 import type { AnyTask } from '../state/task-id.ts';
 import { changed, isUntouched, taskBytes } from '../state/task-row.ts';
 import type { Topic } from '../state/topic.ts';
-import { HELD, isDelayed, isHeld, move, tierIn } from '../state/transitions.ts';
+import { addsRow, HELD, isDelayed, isHeld, move, tierIn } from '../state/transitions.ts';
 
 /**
  * Gives a waiting task a new payload, metadata, priority and time to live. The task keeps its delay or back-off unless
@@ -38,6 +38,9 @@ export function replace(
     const full = isStoreFull ? new QueueError('store-full') : refusalOf(topic.settings, others, after);
     if (full !== null) return full;
   }
+  const to = dueAt === null ? { tier: tierIn(topic, priority) } : { dueAt };
+  const isInPlace = dueAt === null && keepsTurn(known, task);
+  if (isStoreFull && !isInPlace && addsRow(topic, known, to)) return new QueueError('store-full');
   const key = { topic: topic.name, uid: known.uid, name: 'payload' } as const;
   const payload = replaceContent(engine, key, known.payload, task.payload);
   // Clears the saved progress. It belongs to the old payload, and would make a worker skip a part of the new one.
@@ -45,8 +48,8 @@ export function replace(
   if (isHeld(known)) {
     if (dueAt !== message.heldDueAt) state.put('message', message, changed(message, { heldDueAt: dueAt }));
     move(state, known, { dueAt: HELD }, patch, now);
-  } else if (dueAt === null && keepsTurn(known, task)) state.put('task', known, changed<TaskRow>(known, patch));
-  else move(state, known, dueAt === null ? { tier: tierIn(topic, priority) } : { dueAt }, patch, now);
+  } else if (isInPlace) state.put('task', known, changed<TaskRow>(known, patch));
+  else move(state, known, to, patch, now);
   return null;
 }
 

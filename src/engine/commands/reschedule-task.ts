@@ -10,10 +10,10 @@ import type { Engine } from '../engine.ts';
 import { describeTask } from '../queries/get-task.ts';
 import { changed } from '../state/task-row.ts';
 import type { Topic } from '../state/topic.ts';
-import { isHeld, move, stateOf, tierIn } from '../state/transitions.ts';
+import { addsRow, isHeld, move, stateOf, tierIn } from '../state/transitions.ts';
 import { findIf } from './precondition.ts';
 
-/** @throws QueueError `task-not-found`, `task-changed`, `task-settled`, `task-leased`, `invalid-input` */
+/** @throws QueueError `task-not-found`, `task-changed`, `task-settled`, `task-leased`, `invalid-input`, `store-full` */
 export function reschedule(
   engine: Engine,
   name: string,
@@ -28,6 +28,8 @@ export function reschedule(
   // Reads the clock only once. The due time is part of a delayed task's key, and must not change when the decision runs
   // again.
   const askedAt = env.now();
+  // Checked only once too: a large payload is written between two runs, and may fill the store.
+  const isStoreFull = engine.store.isFull();
   let due: number | null = null;
   const locate = (topic: Topic, now: number) => {
     const fault = priority === undefined ? null : priorityFault(priority, topic.settings);
@@ -53,6 +55,7 @@ export function reschedule(
     const dueAt = isHeld(task) ? task.dueAt : (due ?? task.dueAt);
     const patch = { priority: priority ?? task.priority };
     const to = dueAt !== null && dueAt > now ? { dueAt } : { tier: tierIn(topic, patch.priority) };
+    if (isStoreFull && addsRow(topic, task, to)) throw new QueueError('store-full');
     return move(state, task, to, patch, now);
   });
 }

@@ -146,13 +146,18 @@ export function move(
 
 /**
  * Whether `move` can leave a task of an ordered topic in its row, so that it keeps its position. The task needs a new
- * row if it enters or leaves the dead letters, or is delayed before its first lease.
+ * row if it enters or leaves the dead letters. It also needs one for a delay, unless it has failed or is snoozed. A
+ * delay in place stops the whole topic, even the earlier tasks.
  */
 const keepsPlace = (task: AnyTask, to: Destination): task is TaskRow =>
   !isDelayed(task) &&
   task.status === 'ready' &&
   task.tier !== DEAD_TIER &&
-  ('dueAt' in to ? task.leasedAt !== null : to.tier !== DEAD_TIER);
+  ('dueAt' in to ? task.leasedAt !== null && (task.attempt > 0 || task.dueAt !== null) : to.tier !== DEAD_TIER);
+
+/** Whether `move` makes the store grow, because the task's old row stays until its retention is over. */
+export const addsRow = (topic: Topic, task: AnyTask, to: Destination): boolean =>
+  !isDelayed(task) && !(topic.settings.ordered && keepsPlace(task, to));
 
 /** Settles a task, and starts its retention. */
 export function end(

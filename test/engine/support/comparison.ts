@@ -22,7 +22,7 @@ export interface Compared {
   readonly prefix?: string;
   /** Whether a lease may return nothing beside a ready task, as it does while the owner is unreachable. */
   readonly mayMissTasks?: boolean;
-  /** Whether unwritten rows may fill the store's buffer. A task that it refuses must then change nothing. */
+  /** Whether unwritten rows may fill the store's buffer. A call that it refuses must then change nothing. */
   readonly mayBeFull?: boolean;
   readonly startsAt: number;
   /** Each delay and time to live is a multiple of this, and times are compared in this unit. */
@@ -133,6 +133,7 @@ export class Comparison {
     ]);
     for (const task of this.#some()) {
       const outcome = await outcomeOf(this.#target.ask((queue) => queue.reschedule(this.topic, task.id, change)));
+      if (outcome === 'store-full' && this.#target.mayBeFull) continue;
       equal(outcome, this.reference.reschedule(task, change));
     }
   }

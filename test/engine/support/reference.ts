@@ -191,9 +191,9 @@ export class Reference {
     this.now = time;
   }
 
-  /** In an ordered topic, a task keeps its position once it was leased. A delayed task gets its position when it is due. */
+  /** In an ordered topic, a task keeps its position once it has failed. A delayed task gets its position when it is due. */
   #move(task: Task, dueAt: number): void {
-    if (!this.#order.ordered) task.hasBegun = false;
+    if (!this.#order.ordered || task.attempt === 0) task.hasBegun = false;
     if (task.state === 'delayed' && !task.hasBegun) task.position = ++this.#positions;
     Object.assign(task, { state: dueAt > this.now || task.heldBy !== null ? 'delayed' : 'ready', until: dueAt });
   }
