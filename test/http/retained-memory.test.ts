@@ -1,13 +1,15 @@
 /** The server keeps no more of a request than its budgets count (Q10). */
+import { randomBytes } from 'node:crypto';
 import type { ServerResponse } from 'node:http';
 import { setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
-import { expect, it } from 'vitest';
+import { gzipSync } from 'node:zlib';
+import { expect, it, onTestFinished } from 'vitest';
 import type { ApiKey } from '../../src/core/api-key.ts';
 import { Accounts } from '../../src/http/overload/key-accounts.ts';
 import { KeyScheduler } from '../../src/http/overload/key-scheduler.ts';
 import { times } from '../support/times.ts';
-import { eventually, sendRaw, serverForTest } from './support/server.ts';
+import { eventually, rawHead, sendRaw, serverForTest } from './support/server.ts';
 
 const MIB = 1024 * 1024;
 
@@ -76,6 +78,30 @@ it.each(['a lease', 'a refused body'])('keeps no parsed payload of %s while its 
   });
   raw.socket.destroy();
   expect(growth).toBeLessThan(10 * MIB);
+});
+
+it('keeps nothing of a refused body while the rest of it is outstanding', async () => {
+  const { port } = await serverForTest({ maxBodyBytes: MIB });
+  const body = gzipSync(
+    randomBytes(MIB / 8)
+      .toString('hex')
+      .repeat(5),
+  );
+  const head = rawHead('POST /v1/tasks', 'Content-Encoding: gzip', `Content-Length: ${body.length + 1}`);
+  const bufferBytes = (): number => {
+    // The first collection only schedules the release of buffers.
+    collect();
+    collect();
+    return process.memoryUsage().arrayBuffers;
+  };
+  const before = bufferBytes();
+  for (let index = 0; index < 20; index++) {
+    const raw = await sendRaw(port, head);
+    onTestFinished(() => void raw.socket.destroy());
+    raw.socket.write(body);
+    await raw.until(/^HTTP\/1.1 413/);
+  }
+  expect(bufferBytes() - before).toBeLessThan(10 * MIB);
 });
 
 it('pauses no key for the garbage collections during its call', async () => {

@@ -131,6 +131,8 @@ function collect(
     finished = true;
     source.off('data', onData);
     raw.off('data', onCompressed);
+    // The remaining listeners keep `chunks` alive as long as the connection, which can outlast the reservation (Q10).
+    chunks.length = 0;
     if (error) {
       if (source !== raw) {
         raw.unpipe();
