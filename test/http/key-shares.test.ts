@@ -50,6 +50,18 @@ it("a worker of the same name in another tenant does not keep a dead worker's le
   await eventually(() => queue.status().leased === 0);
 });
 
+it('a tenant cannot stand in for a dead worker that all tenants share', async () => {
+  const { queue, evil, port, newKey } = await start({});
+  await queue.enqueue('good/t', [{ payload: 1 }]);
+  expect(await queue.lease({ worker: 'w', leaseMs: 3_600_000 })).toHaveLength(1);
+  await evil.stay('w');
+  const body = '{"worker":"w","returnAfterMs":200}';
+  const shared = await sendRaw(port, rawRequest('POST /v1/leases/presence', (await newKey({})).key, body));
+  await shared.until(/^HTTP/);
+  shared.socket.destroy();
+  await eventually(() => queue.status().leased === 0);
+});
+
 it('large enqueues of a key reach the store one at a time while another tenant is active', async () => {
   const { queue, evil, good } = await start({});
   const enqueue = queue.enqueueMany.bind(queue);
