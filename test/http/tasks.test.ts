@@ -122,13 +122,19 @@ describe('POST /v1/topics/{topic}/tasks', () => {
     expect(answers.map(({ status }) => status).sort()).toEqual([201, 422]);
   });
 
-  it('accepts the repetition of a call after a worker has replaced the payload', async () => {
-    const send = () => enqueueOnce('e13', 'k', { payload: 'a' });
-    await send();
-    const [task] = await server.queue.lease({ topics: ['e13'] });
-    await server.queue.settle({ release: [{ leaseId: task!.leaseId, payload: 'b' }] });
-    expect((await send()).json.tasks).toMatchObject([{ deduplicated: true }]);
-  });
+  it.each([
+    ['e13a', 'release', {}],
+    ['e13b', 'nack', { timedOut: true }],
+  ])(
+    'accepts the repetition of a call after a worker has replaced the payload (%s, %s)',
+    async (topic, kind, fields) => {
+      const send = () => enqueueOnce(topic, 'k', { payload: 'a' });
+      await send();
+      const [task] = await server.queue.lease({ topics: [topic] });
+      await server.queue.settle({ [kind]: [{ leaseId: task!.leaseId, payload: 'b', ...fields }] });
+      expect((await send()).json.tasks).toMatchObject([{ deduplicated: true }]);
+    },
+  );
 
   it('refuses one task and takes the others', async () => {
     const answer = await server.post(tasksPath('e7'), {

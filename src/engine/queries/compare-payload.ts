@@ -31,4 +31,4 @@ export function comparePayload(engine: Engine, name: string, messageId: string, 
 
 /** Whether the payload may differ from the enqueued one, because a nack or a release can replace it. */
 const mayBeReplaced = ({ history }: Task): boolean =>
-  parseHistory(history).some(({ outcome }) => outcome === 'nack' || outcome === 'dead' || outcome === 'released');
+  parseHistory(history).some(({ outcome }) => ['nack', 'dead', 'timed-out', 'released'].includes(outcome));
