@@ -82,6 +82,11 @@ export class GroupCommit {
     return this.#sent.length;
   }
 
+  /** The number of the oldest commit in flight. Null: there is none. */
+  get oldestInFlight(): number | null {
+    return this.#sent[0]?.commit.number ?? null;
+  }
+
   /** Whether a remote store counts as down: its oldest commit has been in flight for more than `STORE_LATE_MS`. */
   get isLate(): boolean {
     const [oldest] = this.#sent;

@@ -2,6 +2,7 @@
  * A remote store answers a commit late. By then the caller got `outcome-unknown`, or the engine considers the store down.
  */
 import { expect, test, vi } from 'vitest';
+import { DerivedState } from '../../src/engine/derived-state.ts';
 import { deferred } from '../../src/engine/util/deferred.ts';
 import { StoreUnavailableError } from '../../src/storage/store.ts';
 import type { Table } from '../../src/storage/tables.ts';
@@ -59,6 +60,28 @@ test('a worker that began to wait while the store was late is served after the r
   await server.settle();
   await server.pass(30_000);
   expect(await waiting).toHaveLength(1);
+});
+
+test('a topic stays resident while its commit is in flight, also after a later commit was refused', async () => {
+  const server = new Server();
+  const store = server.openStore({ shards: 2 });
+  const queue = await server.startOn(store, { scanner: false, spareTopics: 0 });
+  const answer = deferred<void>();
+  let outcome = (): Promise<void> => answer.promise;
+  store.commit = () => outcome();
+  const evicted = vi.spyOn(DerivedState.prototype, 'onEvicted');
+  const change = async (topic: string): Promise<void> => {
+    queue.configure(topic, { weight: 2 }).catch(() => {});
+    await server.settle();
+  };
+  await change('durable');
+  outcome = () => new Promise(() => {});
+  await change('in-flight');
+  outcome = () => Promise.reject(new StoreUnavailableError('a clock has jumped'));
+  await change('refused');
+  answer.resolve();
+  await server.settle();
+  expect(evicted.mock.calls.map(([{ name }]) => name)).toEqual(['durable']);
 });
 
 test('Q10: long work sends a bounded amount ahead of the next call', async () => {

@@ -109,15 +109,15 @@ export class Residents {
 
   /**
    * Evicts topics and rows until both are within their limits.
-   * @param commitsInFlight the number of commits that are not durable yet. The topics that they change stay resident,
-   * because a rollback would need them
+   * @param oldestInFlight the first commit that is not durable yet, or null. Topics that have changed in it or later
+   * stay resident, because a rollback would need them
    * @param mayWrite whether eviction may start a commit. Pass false after a refused commit, to avoid a loop of refusals
    * @param maxKept the walk of a group ends after this many topics that cannot be evicted at once
    */
-  evict(commitsInFlight: number, mayWrite: boolean, maxKept: number): void {
+  evict(oldestInFlight: number | null, mayWrite: boolean, maxKept: number): void {
     const { spare, used, leaving } = this.#groups;
     this.cache.breakLargePins();
-    const durable = this.cache.commits - commitsInFlight;
+    const durable = oldestInFlight === null ? this.cache.commits : oldestInFlight - 1;
     const upTo = Math.min(durable, this.cache.oldestPin?.commits ?? durable);
     this.#evictFrom(leaving, upTo, mayWrite, () => true);
     const { spareTopics, topicBytes } = this.limits;

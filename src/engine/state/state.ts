@@ -49,6 +49,8 @@ export interface StateObserver {
 
 /** The changes of one commit, and the undo entries that roll them back. */
 export interface Commit {
+  /** The commit's sequence number. Refused commits leave gaps among those in flight. */
+  readonly number: number;
   readonly changes: readonly Change[];
   readonly trimmed: readonly TrimmedRange[];
   readonly undo: UndoEntries;
@@ -295,7 +297,7 @@ export class State {
         before: before.version === 0 ? null : before,
         after: target.nextRow(),
       } as Change);
-    return { changes, trimmed, topics, undo: this.undo.seal() };
+    return { number: this.#cache.commits, changes, trimmed, topics, undo: this.undo.seal() };
   }
 
   /** Rolls back commits that the store has refused, and all later decisions. @param refused the oldest commit first */

@@ -68,7 +68,7 @@ export const MUTANTS: readonly Mutant[] = [
   one(
     'topic-evicted-early',
     'a topic is evicted while its commits are in flight',
-    'this.cache.commits - commitsInFlight',
+    'oldestInFlight === null ? this.cache.commits : oldestInFlight - 1',
     'this.cache.commits + 1',
     { profile: 'unavailable', seeds: 600 },
   ),
