@@ -258,6 +258,36 @@ test('duplicates from new producers add no receipts to a full store', async ({ s
   expect(await server.store.scan('producer', null, 1)).toEqual([]);
 });
 
+test.for([
+  ['new tasks', { topic: 't', payload: 1 }],
+  ['invalid tasks', { topic: 't', payload: 1, priority: -1 }],
+  ['duplicates', { topic: 't', payload: 1, messageId: 'm' }],
+] as const)('%s do not grow a receipt in a full store', async ([, task], { server, queue }) => {
+  await queue.enqueueMany([{ topic: 't', payload: 1, messageId: 'm' }], { producer: { id: 'p', sequence: 0 } });
+  const receipts = await server.store.scan('producer', null, 9);
+  server.store.isFull = () => true;
+  await queue.enqueueMany(Array(10).fill(task), { producer: { id: 'p', sequence: 1 } });
+  expect(await server.store.scan('producer', null, 9)).toEqual(receipts);
+});
+
+test('a full store refuses new topics and schedules, and lets an operator pause those it has', async ({
+  server,
+  queue,
+}) => {
+  const schedule = { topic: 't', pattern: '0 0 1 1 *', payload: 1 };
+  await queue.enqueue('t', { payload: 1 });
+  await queue.setSchedule('s', schedule);
+  server.store.isFull = () => true;
+  for (const call of [
+    () => queue.configure('new', { weight: 2 }),
+    () => queue.setSchedule('new', schedule),
+    () => queue.setSchedule('s', { ...schedule, payload: 'larger' }),
+  ])
+    await expect(call()).rejects.toMatchObject({ code: 'store-full' });
+  await queue.configure('t', { paused: true });
+  await queue.setSchedule('s', { ...schedule, paused: true });
+});
+
 test('concurrent purges of a prefix read the tasks of each topic once', async ({ queue, store }) => {
   await queue.enqueueMany(times(20, (at) => ({ topic: `a/${at}`, payload: 1, delayMs: 60_000 })));
   const reads = vi.spyOn(store, 'readRange');

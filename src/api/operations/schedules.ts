@@ -25,7 +25,7 @@ export const SCHEDULE_OPERATIONS = {
       'Enqueues exactly one task at each time of the pattern, also if servers fail. A change applies from now on: runs that were already due follow the old schedule. It is safe to retry this call. Each task has the metadata `ebbmark-schedule` (the name) and `ebbmark-fired-for` (the time of the run, in ISO 8601). Your own metadata names must not begin with `ebbmark-`.',
     http: 'PUT /v1/schedules/:name', tag: 'schedules', roles: ['produce'], budget: 'publish',
     params: [SCHEDULE_NAME], body: S.ScheduleInput, output: S.ScheduleInfo,
-    errors: ['topic-invalid', 'payload-too-large', 'schedule-not-found', 'settings-conflict', 'outcome-unknown', 'not-owner'],
+    errors: ['topic-invalid', 'payload-too-large', 'schedule-not-found', 'settings-conflict', 'store-full', 'outcome-unknown', 'not-owner'],
     route: 'meta', scope: 'custom', writes: true, repeatable: true,
   },
   deleteSchedule: {

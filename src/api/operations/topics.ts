@@ -7,7 +7,7 @@ import { ANY_ROLE, OBSERVERS, type Operation } from './operation.ts';
 /** The columns that `configure`, `pause` and `resume` share. */
 // biome-ignore format: one line for each group of columns
 const CHANGES_SETTINGS = {
-  roles: ['admin'], params: [TOPIC_OR_PREFIX], output: S.TopicInfo, errors: ['topic-invalid', 'settings-conflict', 'outcome-unknown'],
+  roles: ['admin'], params: [TOPIC_OR_PREFIX], output: S.TopicInfo, errors: ['topic-invalid', 'settings-conflict', 'store-full', 'outcome-unknown'],
   route: 'topic-or-prefix', scope: 'topic', writes: true, repeatable: true,
 } as const;
 

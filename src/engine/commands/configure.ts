@@ -20,6 +20,8 @@ export async function configure(engine: Engine, name: string, patch: SettingsPat
   if (!isPrefix(checkTopics(name))) {
     return engine.execute(() => {
       const topic = state.topic(name);
+      // Only a new topic needs room, so that an operator can still pause the others.
+      if (!topic.isKnown && engine.store.isFull()) throw new QueueError('store-full');
       changeTopic(state, topic, patched(topic.own, topic.settings, state.prefixes.inheritedBy(name), patch), {});
       return infoOf(engine, topic);
     });

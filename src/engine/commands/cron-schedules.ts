@@ -76,6 +76,8 @@ export async function setSchedule(
     // an operator's pause.
     const definition = input.paused === undefined && before !== null ? { ...given, paused: before.paused } : given;
     if (before !== null && isSame(before, definition)) return before;
+    const grows = before === null || contentBytesOf(definition) > contentBytesOf(before);
+    if (grows && engine.store.isFull()) throw new QueueError('store-full');
     if (seenAt !== null && before === null) throw scheduleNotFound(name);
     if (seenAt !== null && before?.updatedAt !== seenAt)
       throw new QueueError('settings-conflict', 'Another call has changed the schedule meanwhile. Try again.');
@@ -92,6 +94,8 @@ export async function setSchedule(
   });
   return infoOf(engine, row);
 }
+
+const contentBytesOf = ({ payload, metadata }: ScheduleDefinition): number => payload.length + (metadata?.length ?? 0);
 
 /** The settings of a topic, which another server may own. */
 async function settingsOf(engine: Engine, topic: string): Promise<TopicSettings> {

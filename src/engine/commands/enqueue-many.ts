@@ -63,7 +63,8 @@ export async function enqueueMany(
   const now = env.now();
   const isRetry = checkRetry(firstTriedAt, now);
   const uids: string[] = [];
-  let isStoreFull: boolean | undefined;
+  let wasFull: boolean | undefined;
+  const isStoreFull = (): boolean => (wasFull ??= store.isFull());
   /** The fault of each topic in which the call has met an unreadable row. The tasks for these topics are refused. */
   const faults = new Map<string, string>();
   const addFaults = (error: unknown): boolean => {
@@ -78,8 +79,7 @@ export async function enqueueMany(
     const damage = faults.get(topicName) ?? state.topic(topicName).damage;
     if (damage !== null) return refusal(damageError({ name: topicName, damage }));
     const topic = state.topic(topicName);
-    isStoreFull ??= store.isFull();
-    const call = { topic, now, uids, isStoreFull, isTopicFull, isRetry: isRetry && producer === undefined };
+    const call = { topic, now, uids, isStoreFull: isStoreFull(), isTopicFull, isRetry: isRetry && name === null };
     return enqueueOne(engine, call, task, position);
   };
   const decideStep = (step: readonly Item[], earlier: readonly Answer[]): readonly Answer[] => {
@@ -103,7 +103,7 @@ export async function enqueueMany(
       if (hasNoRoom(answer.result)) fullTopics.add(item.topic);
       return answer;
     });
-    for (const receipt of receipts.values()) receipt.save(isStoreFull ?? false);
+    for (const receipt of receipts.values()) receipt.save(isStoreFull());
     return answers.slice(earlier.length);
   };
   const answers = await engine.executeInSteps(items, decideStep, addFaults, itemsPerStep(items));

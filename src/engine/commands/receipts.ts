@@ -149,9 +149,9 @@ export class Receipt {
 
   /** Replaces the stored receipt, if the call had new sequence numbers. */
   save(isStoreFull: boolean): void {
-    // Creates no new row if the store is full or all tasks were refused, so that refused calls take no space (Q10). A
-    // deduplicated task does get a receipt. Otherwise a retry after the dedup window would enqueue it.
-    if (!this.#hasNewEntries || (this.#row === null && (isStoreFull || !this.#hasAccepted))) return;
+    // Refused calls must take no space (Q10). So a full store gets no receipt, and a call without an accepted task gets
+    // no new row. A deduplicated task counts as accepted. Otherwise a retry after the dedup window would enqueue it.
+    if (!this.#hasNewEntries || isStoreFull || (this.#row === null && !this.#hasAccepted)) return;
     const last = this.#entries.at(-1)![0];
     this.#state.put('producer', this.#row, {
       ...this.#key,

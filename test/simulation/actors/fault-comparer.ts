@@ -1,4 +1,5 @@
 import type { Queue } from '../../../src/api/queue.ts';
+import type { QueueError } from '../../../src/core/errors.ts';
 import { CHANGES, COMPARED_PREFIX, Comparison } from '../../engine/support/comparison.ts';
 import type { Deployment } from '../world/deployment.ts';
 import { Client, type World } from './client.ts';
@@ -49,13 +50,16 @@ export class FaultComparer extends Client<World> {
     const ordered = random.chance(0.4);
     // Starts 1 ms earlier, because the servers' clocks round down to whole milliseconds.
     const startsAt = world.servers.clock - 1;
+    const mayBeFull = world.scenario.store === 'cassandra' && world.scenario.knobs.unwrittenBytes !== undefined;
     const comparison = new Comparison(random, {
       ask: (invoke) => this.#ask(invoke, deployment, startsAt + UNIT_MS),
       ...{ startsAt, unitMs: UNIT_MS, prefix: `${COMPARED_PREFIX}${world.nextToken()}/`, mayMissTasks: true },
-      mayBeFull: world.scenario.store === 'cassandra' && world.scenario.knobs.unwrittenBytes !== undefined,
+      mayBeFull,
       order: { ordered, stopAtDead: ordered && random.chance(0.5) },
     });
-    await comparison.configure();
+    await comparison.configure().catch((error: QueueError) => {
+      throw mayBeFull && error.code === 'store-full' ? new UnknownState() : error;
+    });
     for (; !this.#isOver; this.#calls++) {
       await this.sleep(5 + random.exponential(15 * world.scenario.timeScale));
       comparison.reference.goTo(world.servers.clock);

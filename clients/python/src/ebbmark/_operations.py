@@ -197,7 +197,7 @@ class Operations(ABC):
         """Change the priority or the due time of a waiting task.
 
         Raises QueueError: `topic-invalid`, `task-not-found`, `task-settled`, `task-leased`, `task-changed`,
-        `outcome-unknown`.
+        `store-full`, `outcome-unknown`.
 
         if_state: Fails with `task-changed`, unless the task is in this state.
         if_leased_at: Fails with `task-changed`, unless the attempt with this `leased_at` is still running.
@@ -298,7 +298,7 @@ class Operations(ABC):
         with `crawl/`, also to later ones. A topic, or a longer prefix, can override them. Answers once new leases
         follow the new settings.
 
-        Raises QueueError: `topic-invalid`, `settings-conflict`, `outcome-unknown`.
+        Raises QueueError: `topic-invalid`, `settings-conflict`, `store-full`, `outcome-unknown`.
 
         lease_time: How long a lease lasts, unless the worker asks for another duration. The subscribers of the clients
             always ask: set the lease time in their options.
@@ -379,7 +379,7 @@ class Operations(ABC):
     ) -> models.TopicInfo:
         """Pause a topic or a prefix: workers get no tasks until it is resumed.
 
-        Raises QueueError: `topic-invalid`, `settings-conflict`, `outcome-unknown`.
+        Raises QueueError: `topic-invalid`, `settings-conflict`, `store-full`, `outcome-unknown`.
         """
         call = Call(
             "POST",
@@ -395,7 +395,7 @@ class Operations(ABC):
     ) -> models.TopicInfo:
         """Resume a paused topic or prefix.
 
-        Raises QueueError: `topic-invalid`, `settings-conflict`, `outcome-unknown`.
+        Raises QueueError: `topic-invalid`, `settings-conflict`, `store-full`, `outcome-unknown`.
         """
         call = Call(
             "POST",
@@ -769,7 +769,7 @@ class Operations(ABC):
         names must not begin with `ebbmark-`.
 
         Raises QueueError: `topic-invalid`, `payload-too-large`, `schedule-not-found`, `settings-conflict`,
-        `outcome-unknown`, `not-owner`.
+        `store-full`, `outcome-unknown`, `not-owner`.
 
         topic: The topic that gets a task at each time of the pattern.
         pattern: A cron pattern with five fields: minute, hour, day of the month, month, weekday. A sixth field in front
