@@ -65,13 +65,16 @@ const entryOutcomeOf = (value: unknown): Outcome => rejectionOf(value) ?? outcom
 
 /**
  * Returns the failure in a rejected entry of `Promise.allSettled`, or null. Without this check, the entry would count
- * as a result, and complete the failed task. A handler's own result can have the same shape, so the reason must be
- * an Error, or have a `message`.
+ * as a result, and complete the failed task.
+ *
+ * An entry has exactly the fields `status` and `reason`, and its reason can be any value. An object with other fields
+ * is the handler's own result, unless its reason is an Error or has a `message`.
  */
 function rejectionOf(value: unknown): Outcome | null {
   if (!value || read(value, 'status') !== 'rejected') return null;
   const error = read(value, 'reason');
-  return isError(error) || typeof read(error, 'message') === 'string' ? { error } : null;
+  const isEntry = Object.keys(value).sort().join() === 'reason,status';
+  return isEntry || isError(error) || typeof read(error, 'message') === 'string' ? { error } : null;
 }
 
 /** The parts of a subscriber that its runner uses. */

@@ -68,16 +68,39 @@ it.each([
   expect(await outcomesIn(queue)).toEqual(Array(2).fill(['dead', 1, expect.stringContaining(reason)]));
 });
 
-it('a rejection from Promise.allSettled fails its task', async ({ client, queue }) => {
-  await queue.enqueue('t', tasksOf(3, { maxAttempts: 1 }));
-  const rejections = () => [new Error('down'), { message: 'plain' }].map((reason) => Promise.reject(reason));
-  const verdict = { status: 'rejected', reason: 'no credit' };
-  void client.subscriber('t').runBatch(async () => [...(await Promise.allSettled(rejections())), verdict]);
+it.for<[string, unknown, string]>([
+  ['an Error', new Error('down'), 'down'],
+  ['an Error whose message is not a string', Object.assign(new Error(), { message: 503 }), '503'],
+  ['an object with a message', { message: 'plain' }, 'plain'],
+  ['an object without a message', { code: 'E_DOWN' }, 'E_DOWN'],
+  ['a string', 'down', 'down'],
+  ['no reason', undefined, ''],
+])('a rejection from Promise.allSettled with %s fails its task', async ([, reason, text], { client, queue }) => {
+  await queue.enqueue('t', tasksOf(2, { maxAttempts: 1 }));
+  void client.subscriber('t').runBatch(() => Promise.allSettled([Promise.reject(reason), 'sent']));
   expect(await outcomesIn(queue)).toEqual([
-    ['dead', 1, 'down'],
-    ['dead', 1, expect.stringContaining('plain')],
-    ['done', 1, verdict],
+    ['dead', 1, expect.stringContaining(text)],
+    ['done', 1, { status: 'fulfilled', value: 'sent' }],
   ]);
+});
+
+it('a rejected entry with further fields is a result, unless its reason is an error', async ({ client, queue }) => {
+  await queue.enqueue('t', tasksOf(3, { maxAttempts: 1 }));
+  const reasons = ['no credit', { message: 'plain' }, Object.assign(new Error(), { message: 503 })];
+  const entries = reasons.map((reason) => ({ status: 'rejected', reason, order: 17 }));
+  void client.subscriber('t').runBatch(() => entries as never);
+  expect(await outcomesIn(queue)).toEqual([
+    ['done', 1, entries[0]],
+    ['dead', 1, expect.stringContaining('plain')],
+    ['dead', 1, expect.stringContaining('503')],
+  ]);
+});
+
+it('`success` stores a result that looks like a rejected entry', async ({ client, queue }) => {
+  await queue.enqueue('t', tasksOf(1, { maxAttempts: 1 }));
+  const verdict = { status: 'rejected', reason: 'no credit' };
+  void client.subscriber('t').runBatch((tasks) => tasks.map((task) => task.success(verdict)));
+  expect(await outcomesIn(queue)).toEqual([['done', 1, verdict]]);
 });
 
 it('a returned Error fails its task outside of a batch too', async ({ client, queue }) => {
