@@ -10,7 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from datetime import date, datetime, timedelta, timezone
 from decimal import Decimal
-from typing import Annotated, Final, Generic, Literal, NamedTuple, NewType, TypeVar
+from typing import Annotated, Any, Final, Generic, Literal, NamedTuple, NewType, TypedDict, TypeVar
 from uuid import UUID, uuid4
 
 import pydantic
@@ -379,3 +379,39 @@ def test_a_union_has_literal_members_and_tags_outside_of_constructors(client: Cl
 )
 def test_a_union_of_containers_goes_by_their_items(hint: object, sent: object, rebuilt: object) -> None:
     assert from_json(hint, sent) == rebuilt
+
+
+class Note(TypedDict):
+    text: str
+
+
+class Credit(TypedDict):
+    kind: Literal["credit"]
+    cents: int
+
+
+class Span(NamedTuple):
+    start: int
+
+
+@pytest.mark.parametrize(
+    ("hint", "values"),
+    [
+        (Delete | Rename | None, [Delete(1), Rename(1, "a"), None]),
+        (Delete | Note, [Delete(1), {"text": "a"}]),
+        (Note | Delete, [Delete(1), {"text": "a"}]),
+        (Credit | Refund, [Refund("refund", 5), {"kind": "credit", "cents": 5}]),
+        (Delete | dict, [Delete(1), {"other": 1}]),
+        (Span | Delete, [Span(1), Delete(1)]),
+        (datetime | date, [date(2030, 1, 2), datetime(2030, 1, 2)]),
+    ],
+)
+def test_each_member_of_a_union_arrives_as_payload_and_as_result(
+    client: Client, topic: str, hint: Any, values: list[object]
+) -> None:
+    typed: Topic[Any, Any] = Topic(topic, payload=hint, result=hint)
+    for value in values:
+        published = client.publisher().publish(typed, value)
+        task = client.subscriber(typed).next_task()
+        task.success(value)
+        assert [(type(one), one) for one in (task.payload, published.result())] == [(type(value), value)] * 2

@@ -40,6 +40,14 @@ def typed(client: Client) -> bool:
     return client.publisher().publish(WELCOME, Mail("ada"), priority=waiting).result()["sent"]
 
 
+EITHER = Topic("mail/either", payload=Mail | str, result=Receipt | None)
+
+
+def with_unions(client: Client) -> Receipt | None:
+    client.publisher().publish(EITHER, "ada")
+    return client.publisher().publish(EITHER, Mail("ada")).result()
+
+
 def handle(task: Task) -> dict[str, int]:
     return {"length": len(task.payload)}
 
@@ -83,6 +91,9 @@ Client().publisher().publish(squares, 7).result().upper()
 Client().subscriber(squares).run(lambda task: task.payload.lower())
 Client().subscriber(squares).run(lambda task: "forty-nine")
 Client().configure("mail/*", max_in_flight="two")
+either = Topic("math/either", payload=int | str, result=int | None)
+Client().publisher().publish(either, [7])
+Client().publisher().publish(either, 7).result().bit_length()
 """
 
 
@@ -115,4 +126,4 @@ def test_strict_type_checks_of_a_user_s_program(tmp_path: Path) -> None:
         assert right.returncode == 0, right.stdout
         wrong = run(*checker, "wrong.py", cwd=tmp_path)
         lines = {int(line) for line in re.findall(r"wrong.py:(\d+):.* error", wrong.stdout)}
-        assert lines == {4, 5, 7, 8, 9, 10, 11}, wrong.stdout
+        assert lines == {4, 5, 7, 8, 9, 10, 11, 13, 14}, wrong.stdout

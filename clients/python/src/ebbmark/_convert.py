@@ -122,16 +122,17 @@ def _members(hint: Any) -> list[Any]:
 
 
 def _first_that_fits(hints: list[Any], value: Any) -> Any:
+    if type(value) in (dict, list):
+        return _closest(hints, value)
     if type(value) in hints:
         return value
     if type(value) is int and float in hints:
         return float(value)
     if literals := [hint for hint in hints if value in _tags(hint)]:
         return from_json(literals[0], value)
-    if type(value) in (dict, list) and len(hints) > 1:
-        hints = [hint for hint in hints if _has_shape(hint, value)] or hints
-        # A class can be built from the JSON of another one that has more fields, or only another tag.
-        hints = sorted(hints, key=lambda hint: _distance(hint, value))
+    if date in hints:
+        # `datetime` also reads the text of a date.
+        hints = sorted(hints, key=lambda hint: hint is datetime)
     for hint in hints[:-1]:
         try:
             if (converted := from_json(hint, value)) is not value:
@@ -141,12 +142,35 @@ def _first_that_fits(hints: list[Any], value: Any) -> Any:
     return from_json(hints[-1], value)
 
 
+def _closest(hints: list[Any], value: Any) -> Any:
+    """Rebuilds an object or a list as the type of a union that fits it best."""
+    if len(hints) > 1:
+        hints = [hint for hint in hints if _has_shape(hint, value)] or hints
+        # A class can be built from the JSON of another one that has more fields, or only another tag.
+        hints = sorted(hints, key=lambda hint: _distance(hint, value))
+    for hint in hints[:-1]:
+        with suppress(TypeError, ValueError):
+            # A plain container needs no conversion. Any other type that leaves the value as it is does not fit.
+            if (converted := from_json(hint, value)) is not value or _is_plain(get_origin(hint) or hint):
+                return converted
+    return from_json(hints[-1], value)
+
+
+def _is_plain(kind: Any) -> bool:
+    return kind in (*_LISTS, *_DICTS) or _is_typed_dict(kind)
+
+
+def _is_typed_dict(kind: Any) -> bool:
+    """Unlike `typing.is_typeddict`, this also knows the class of `typing_extensions`."""
+    return hasattr(kind, "__required_keys__")
+
+
 def _has_shape(hint: Any, value: Any) -> bool:
     """Whether the JSON of this type can have the value's JSON type. True for unknown types."""
     kind = get_origin(hint) or hint
-    if kind in (*_LISTS, tuple):
+    if kind in (*_LISTS, tuple) or hasattr(kind, "_field_defaults"):
         return type(value) is list
-    if kind in _DICTS or hasattr(kind, "__dataclass_fields__"):
+    if kind in _DICTS or _is_typed_dict(kind) or hasattr(kind, "__dataclass_fields__"):
         return type(value) is dict
     if kind in (str, datetime, date, UUID, Decimal):
         return type(value) is str
@@ -179,6 +203,11 @@ def _class_distance(kind: Any, value: Any) -> tuple[int, int]:
         fields = fields_of(kind) + fields_of(kind, init=False)
         keys = {key for _, key, _ in fields}
         tags = {key: allowed for _, key, hint in fields if (allowed := _tags(_unwrapped(hint)))}
+    elif _is_typed_dict(kind):
+        keys = kind.__required_keys__ | (kind.__optional_keys__ & value.keys())
+        # A TypedDict may name types that only the type checker imports.
+        with suppress(NameError):
+            tags = {key: allowed for key, hint in get_type_hints(kind).items() if (allowed := _tags(_unwrapped(hint)))}
     else:
         return 0, 0
     return sum(key in value and value[key] not in allowed for key, allowed in tags.items()), len(keys ^ set(value))

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Generic, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, TypeAlias, TypeVar, overload
 
 if TYPE_CHECKING:
     # Defaults let untyped code pass strict checks. The standard library has them from Python 3.13 on.
@@ -29,6 +29,21 @@ class Topic(Generic[Payload, Result]):
     name: str
     payload: type[Payload] | None = None
     result: type[Result] | None = None
+
+    if TYPE_CHECKING:
+        # `A | B` is a `TypeForm`, but no `type`. The first signature serves type checkers that lack `TypeForm`.
+        @overload
+        def __init__(
+            self, name: str, payload: type[Payload] | None = None, result: type[Result] | None = None
+        ) -> None: ...
+        @overload
+        def __init__(
+            self,
+            name: str,
+            payload: typing_extensions.TypeForm[Payload] = ...,
+            result: typing_extensions.TypeForm[Result] = ...,
+        ) -> None: ...
+        def __init__(self, name: str, payload: object = None, result: object = None) -> None: ...
 
     def matches(self, name: str) -> bool:
         """Whether the topic with this name is this topic, or has this prefix."""
