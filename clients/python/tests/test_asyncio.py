@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import threading
 import time
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterator, Sequence
-from contextlib import asynccontextmanager
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 from typing import Any
 
@@ -252,6 +254,89 @@ def test_a_handler_that_resists_its_cancellation_is_hung(server: Server, topic: 
         await client.drain()
         await worker
         may_end.set()
+
+    run(server, body)
+
+
+@pytest.mark.parametrize("how", ["to_thread", "own executor", "subtask", "suppressed cancellation"])
+def test_a_thread_that_outlasts_the_time_out_of_its_handler_is_hung(
+    server: Server, topic: str, how: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    may_end = threading.Event()
+
+    async def handle(task: AsyncTask[str]) -> None:
+        if task.payload == "works":
+            return
+        if how == "own executor":
+            await asyncio.get_running_loop().run_in_executor(executor, may_end.wait, PATIENCE)
+        elif how == "subtask":
+            await asyncio.gather(asyncio.to_thread(may_end.wait, PATIENCE))
+        elif how == "to_thread":
+            await asyncio.to_thread(may_end.wait, PATIENCE)
+        else:
+            with suppress(asyncio.CancelledError):
+                await asyncio.to_thread(may_end.wait, PATIENCE)
+
+    async def body(client: AsyncClient) -> None:
+        await client.publisher().publish(topic, "hangs", max_attempts=1, max_run=0.5)
+        later = await client.publisher().publish(topic, "works")
+        worker = asyncio.create_task(client.subscriber(topic).run(handle))
+        await later.result()
+        health = client.health()
+        may_end.set()
+        assert health == (False, 0, 1)
+        await asyncio.to_thread(eventually, lambda: client.health() == (True, 0, 0) and "hangs:" in caplog.text)
+        await client.drain()
+        await worker
+
+    with ThreadPoolExecutor() as executor:
+        run(server, body)
+
+
+@pytest.mark.parametrize("workers", [1, 2])
+def test_hung_threads_that_fill_their_executor_make_the_client_unhealthy(
+    server: Server, topic: str, workers: int
+) -> None:
+    may_end = threading.Event()
+
+    async def body(client: AsyncClient) -> None:
+        loop = asyncio.get_running_loop()
+        loop.set_default_executor(ThreadPoolExecutor(2))
+        subscribers = [client.subscriber(f"{topic}/{number}") for number in range(workers)]
+        runs = asyncio.gather(*(one.run(lambda _: asyncio.to_thread(may_end.wait), 10) for one in subscribers))
+        try:
+            for hung, is_healthy in [(1, True), (2, False)]:
+                await client.publisher().publish(f"{topic}/{hung % workers}", 1, max_attempts=1, max_run=0.5)
+                await loop.run_in_executor(observer, eventually, lambda hung=hung: client.health().hung == hung)
+                assert client.health().healthy == is_healthy
+        finally:
+            may_end.set()
+        await client.drain()
+        await runs
+
+    with ThreadPoolExecutor() as observer:
+        run(server, body)
+
+
+def test_a_thread_holds_no_slot_if_it_obeys_the_signal_or_its_handler_succeeds(server: Server, topic: str) -> None:
+    may_end = threading.Event()
+
+    async def handle(task: AsyncTask[str]) -> None:
+        if task.payload == "obeys":
+            await asyncio.to_thread(task.signal.wait)
+        elif task.payload == "leaves a thread":
+            asyncio.get_running_loop().run_in_executor(None, may_end.wait, PATIENCE)
+
+    async def body(client: AsyncClient) -> None:
+        await client.publisher().publish(topic, "obeys", max_attempts=1, max_run=0.5)
+        await client.publisher().publish(topic, "leaves a thread")
+        last = await client.publisher().publish(topic, "works")
+        worker = asyncio.create_task(client.subscriber(topic).run(handle))
+        await last.result(PATIENCE / 2)
+        assert client.health() == (True, 0, 0)
+        may_end.set()
+        await client.drain()
+        await worker
 
     run(server, body)
 

@@ -11,6 +11,7 @@ from typing import Any, TypeAlias
 
 from ._engine import awaited
 from ._errors import ClientClosedError, ClientDrainingError
+from ._executor_jobs import record_jobs, until_finished, watch_executors
 from ._outcomes import fail_unreadable, outcomes_of, settle_all
 from ._subtasks import on_subtask_exit, watch_subtasks
 from ._task import AsyncTask
@@ -23,6 +24,7 @@ async def run_in_tasks(worker: Worker, handler: BatchHandler) -> None:
     """Supervises the slots until the client drains. If it is cancelled, it gives the running tasks back."""
     running: set[asyncio.Task[None]] = set()
     watch_subtasks(asyncio.get_running_loop())
+    watch_executors(asyncio.get_running_loop())
 
     async def run(slot: Slot) -> None:
         with contextlib.suppress(ClientDrainingError, ClientClosedError):
@@ -80,6 +82,7 @@ async def _run_once(worker: Worker, slot: Slot, handler: BatchHandler) -> None:
             return None
         worker.enter_handler(slot)
         on_subtask_exit(fail)
+        record_jobs(slot.jobs)
         try:
             outcomes = outcomes_of(await handler(tuple(tasks)), len(tasks))
         except (KeyboardInterrupt, GeneratorExit):
@@ -90,10 +93,13 @@ async def _run_once(worker: Worker, slot: Slot, handler: BatchHandler) -> None:
             return error
         # Settles at once, because other handlers may block the loop beyond a time-out or a deadline.
         # A loop that shuts down cancels both slot and handler. The handler may then return without its work done.
-        if not ended.cancelled():
+        if not ended.cancelled() and not has_abandoned_jobs():
             worker.leave_handler(slot)
             answers.extend(settle_all(tasks, outcomes))
         return None
+
+    def has_abandoned_jobs() -> bool:
+        return bool(slot.jobs) and is_abandoned(tasks)
 
     def fail(error: SystemExit) -> None:
         settle_all(tasks, [error] * len(tasks))
@@ -124,6 +130,8 @@ async def _run_once(worker: Worker, slot: Slot, handler: BatchHandler) -> None:
         task.signal._on_abort(on_abort)
     handling.add_done_callback(lambda _: None if ended.cancelled() else ended.set_result(None))
     await ended
+    if fatal is None and has_abandoned_jobs():
+        await until_finished(slot.jobs)
     worker.leave_handler(slot)
     if not handling.cancelled() and handling.result() is not None:
         answers.extend(settle_all(tasks, [handling.result()] * len(tasks)))

@@ -9,11 +9,12 @@ from collections.abc import Generator, Sequence
 from concurrent.futures import Future
 from contextlib import contextmanager
 from contextvars import ContextVar
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from ._batcher import answer_to_come
 from ._errors import AttemptEndedError, count_in
+from ._executor_jobs import Jobs, fill_an_executor
 from ._forks import reset_sigterm_in_forks
 from ._json import Duration, seconds
 from ._lease import Lease
@@ -40,7 +41,7 @@ reset_sigterm_in_forks(lambda: handling.get() or (_workers and threading.current
 
 class Health(NamedTuple):
     healthy: bool
-    """False while hung handlers take all slots of a worker or block its event loop, or after `run` has raised."""
+    """False while hung handlers fill a worker's slots or an executor, or block its loop, or after `run` has raised."""
     running: int
     """Handlers that work on a task."""
     hung: int
@@ -54,6 +55,7 @@ class Slot:
     tasks: Sequence[BaseTask[Any]] = ()
     """Those of the running handler."""
     leases: Sequence[Lease] = ()
+    jobs: Jobs = field(default_factory=Jobs)
     is_calling: bool = False
     """See `calling_queue`."""
     overdue_since: float | None = None
@@ -108,8 +110,11 @@ class Worker:
     def health(self) -> Health:
         slots = [slot for slot in self._slots if not slot.has_ended]
         hung = sum(slot.is_hung for slot in slots)
-        is_healthy = hung < (1 if self._is_blocked() else self._concurrency)
+        is_healthy = hung < (1 if self._is_blocked() else self._concurrency) and not fill_an_executor(self.hung_jobs())
         return Health(is_healthy, sum(bool(slot.tasks) and not slot.is_hung for slot in slots), hung)
+
+    def hung_jobs(self) -> list[Jobs]:
+        return [slot.jobs for slot in self._slots if slot.is_hung]
 
     def _is_blocked(self) -> bool:
         """Whether a handler blocks the event loop, and with it the supervisor and all other slots."""
@@ -145,7 +150,7 @@ class Worker:
 
     def leave_handler(self, slot: Slot) -> None:
         with self._lock:
-            slot.tasks, slot.leases, slot.overdue_since = (), (), None
+            slot.tasks, slot.leases, slot.jobs, slot.overdue_since = (), (), {}, None
 
     def end(self, slot: Slot, error: BaseException | None) -> None:
         with self._lock:
@@ -222,4 +227,7 @@ class Worker:
 
 def health_of(workers: Sequence[Worker]) -> Health:
     each = [worker.health() for worker in workers]
-    return Health(all(one.healthy for one in each), sum(one.running for one in each), sum(one.hung for one in each))
+    # Workers on one event loop share its default executor.
+    is_starved = fill_an_executor(jobs for worker in workers for jobs in worker.hung_jobs())
+    is_healthy = all(one.healthy for one in each) and not is_starved
+    return Health(is_healthy, sum(one.running for one in each), sum(one.hung for one in each))
