@@ -2,8 +2,10 @@ import { Semaphore } from '../core/semaphore.ts';
 import type { Connection } from './connection.ts';
 import { ConnectionError, isTransient } from './errors.ts';
 
-const LONGEST_SHORT_MS = 1_000;
-const SHORTEST_MS = 100;
+/** About the longest delay of a result, while at most 40 calls wait for two connections. */
+const LONGEST_SHORT_MS = 250;
+/** Limits two connections to 160 polls a second, unless their tasks finish. */
+const SHORTEST_MS = 12;
 
 /**
  * Shares a limited number of connections among the waits of a client, such as `result()`. Each poll occupies one
@@ -54,8 +56,8 @@ export class LongPollPool {
   }
 
   /**
-   * The duration of a short poll. It shrinks as more calls wait, so that each call gets a turn about once a second. The
-   * minimum is 100 ms.
+   * The duration of a short poll. It shrinks as more calls wait, so that each call gets a turn about once in
+   * `LONGEST_SHORT_MS`. The minimum is `SHORTEST_MS`.
    */
   #shortMs(): number {
     const turns = (this.#short.waiting + 1) / this.#shortLimit;

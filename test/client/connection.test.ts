@@ -5,6 +5,7 @@ import { type ClientOptions, ConnectionError, type ErrorContext } from '../../sr
 import { deferred } from '../../src/engine/util/deferred.ts';
 import { eventually, serverForTest } from '../http/support/server.ts';
 import { listen } from '../support/listen.ts';
+import { times } from '../support/times.ts';
 import { startProxy } from './support/proxy.ts';
 import { clientFor } from './support/queue.ts';
 
@@ -215,6 +216,20 @@ it('publishes and settings for many topics take a few connections', async () => 
   await Promise.all(topics.map((topic) => publisher.publish(topic, 1)));
   expect(proxy.connections).toBeLessThanOrEqual(4);
   await Promise.all(topics.slice(0, 50).map((topic) => client.configure(topic, { maxInFlight: 1 })));
+  expect(proxy.connections).toBeLessThanOrEqual(8);
+});
+
+it('many waits share a few connections, and each gets its answer', async () => {
+  const { server, client, publisher, proxy } = await startBreakable();
+  const tasks = await Promise.all(times(100, (n) => publisher.publish(`customer/${n}`, n)));
+  const results = Promise.all(tasks.map((task) => task.result()));
+  const drained = Promise.all(tasks.map(({ topic }) => client.drained(topic)));
+  // This wait is the last in line, so its end shows that the others have begun.
+  await client.task(tasks[0]!.topic, tasks[0]!.id, { waitMs: 1 });
+  const leased = await server.queue.lease({ max: 100 });
+  await server.queue.settle({ ack: leased.map(({ leaseId, payload }) => ({ leaseId, result: payload })) });
+  expect(await results).toEqual(times(100, (n) => n));
+  expect(await drained).not.toContain(false);
   expect(proxy.connections).toBeLessThanOrEqual(8);
 });
 

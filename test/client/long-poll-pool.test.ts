@@ -28,8 +28,8 @@ test('long waits while there is room; then one look for each new wait, and short
     // A quarter of the places is for first looks: 6 waits for one.
     [4, 0],
     [5, 0],
-    [7, 1_000],
-    [8, 1_000],
+    [7, 250],
+    [8, 250],
   ]);
   ends[4]!.resolve();
   ends[7]!.resolve();
@@ -37,10 +37,18 @@ test('long waits while there is room; then one look for each new wait, and short
   // Two more are in line for two places.
   expect(begun.slice(8).sort()).toEqual([
     [6, 0],
-    [9, 667],
+    [9, 167],
   ]);
   for (const { resolve } of ends) resolve();
   await Promise.all(all);
+});
+
+test('two connections give each of 150 waits a turn within a second', async () => {
+  const turns = new LongPollPool(8, 20_000);
+  const take = () => turns.take(new AbortController().signal, false, async (ms) => ms);
+  const durations = await Promise.all(times(150, take));
+  // Four long polls and two short ones begin before a line forms.
+  expect((durations[6]! * 150) / 2).toBeLessThan(1_100);
 });
 
 test('a wait that is called off leaves the line', async () => {

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 import trustme
-from support import REPOSITORY, Proxy, eventually, server_of_its_own
+from support import REPOSITORY, Proxy, Server, eventually, server_of_its_own
 
 from ebbmark import AsyncClient, Client, QueueError, ServerUnreachableError
 from ebbmark._address import parse_address
@@ -173,6 +173,21 @@ def test_bulk_calls_and_waits_for_tasks_share_connections(proxy: Proxy, topic: s
     asyncio.run(main())
 
 
+def test_many_waits_share_a_few_connections(server: Server, proxy: Proxy, topic: str) -> None:
+    async def main() -> None:
+        async with AsyncClient(proxy.url) as client, AsyncClient(server.url) as worker:
+            tasks = [await client.publisher().publish(topic, number) for number in range(100)]
+            results = asyncio.gather(*(task.result() for task in tasks))
+            await client.task(topic, tasks[0].id, wait=0.001)  # The last wait in line.
+            for _ in tasks:
+                task = await worker.subscriber(topic).next_task()
+                await task.success(task.payload)
+            assert await results == list(range(100))
+            assert proxy.accepted() <= 8 + 8, "the first look of each wait is an ordinary call"
+
+    asyncio.run(main())
+
+
 def test_queued_calls_do_not_time_out_one_after_another(proxy: Proxy, topic: str) -> None:
     async def main() -> None:
         async with AsyncClient(proxy.url, timeout=0.5, retry_for=0) as client:
@@ -196,7 +211,7 @@ def test_queued_waits_fail_with_the_first_ones(proxy: Proxy, topic: str, monkeyp
             assert sum("an earlier wait" in str(error) for error in (first, *others)) == 2
 
     monkeypatch.setattr("ebbmark._calls._LONG_POLLS", 1)
-    monkeypatch.setattr("ebbmark._calls._TURN_SECONDS", 20)
+    monkeypatch.setattr("ebbmark._calls._SHORTEST_TURN_SECONDS", 20)
     asyncio.run(main())
 
 

@@ -32,10 +32,12 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-_LONG_POLLS = 32
+_LONG_POLLS = 8
 """Each long poll takes a connection, and a server has 1,024 for all clients. Further waits take turns."""
 _LONG_POLL_SECONDS = 20.0
-_TURN_SECONDS = 0.125
+_ROUND_SECONDS = 0.25
+"""Waits that take turns get one in about this time, until turns are as short as they can be."""
+_SHORTEST_TURN_SECONDS = 0.03
 _BULK_CALLS = 4
 """Purges and redrives can take minutes, so they have connections of their own."""
 
@@ -126,8 +128,7 @@ class Calls:
             while True:
                 async with self._turn() as waited:
                     asked_at = loop.time()
-                    longest = _TURN_SECONDS if len(self._running) > _LONG_POLLS / 2 else _LONG_POLL_SECONDS
-                    wait = max(0.0, min(longest, deadline - asked_at))
+                    wait = max(0.0, min(self._poll_seconds(), deadline - asked_at))
                     # A retry does not wait. Otherwise a proxy that cuts each long poll would look like an outage.
                     answer = await self._send(Call("GET", path, params, {option: wait}, wait=wait), check, waited)
                 if answer[until]:
@@ -147,6 +148,12 @@ class Calls:
                     if (answer := await asyncio.wait_for(self._send(check), 1.0))[until]:
                         return answer
             return None
+
+    def _poll_seconds(self) -> float:
+        """Long polls take at most half of the connections, so that further waits get their turns."""
+        if len(self._running) <= _LONG_POLLS / 2:
+            return _LONG_POLL_SECONDS
+        return max(_SHORTEST_TURN_SECONDS, _ROUND_SECONDS * _LONG_POLLS / 2 / len(self._running))
 
     @asynccontextmanager
     async def _turn(self) -> AsyncGenerator[float, None]:
