@@ -158,6 +158,7 @@ test('a failover finishes the purge of a topic that no call loads', async ({ ser
 
 test('a long poll cannot prefetch all of its tasks', async ({ queue }) => {
   await expect(queue.lease({ max: 1, ahead: 1, waitMs: 1_000 })).rejects.toThrow('/ahead: 1 is not');
+  await expect(queue.lease({ max: 1, ahead: 2, waitMs: 1_000 })).rejects.toThrow('/ahead: 2 is not');
 });
 
 test('the retention goes on across restarts', async ({ server }) => {

@@ -106,6 +106,12 @@ describe('enqueue and lease', () => {
     expect(await queue.lease({ max: 8 })).toHaveLength(6);
   });
 
+  test('a lease with `ahead` above `max` only prefetches, and takes at most `max` tasks', async ({ queue }) => {
+    await queue.configure('limited', { maxInFlight: 5 });
+    for (const topic of ['limited', 'free']) await queue.enqueue(topic, Array(3).fill({ payload: topic }));
+    expect(payloadsOf(await queue.lease({ max: 2, ahead: 5 }))).toEqual(['free', 'free']);
+  });
+
   test('a long poll wakes when a task arrives, and ends when its time is over', async ({ queue, env }) => {
     const woken = queue.lease({ topics: ['later'], waitMs: 10_000 });
     const ended = queue.lease({ topics: ['never'], waitMs: 1_000 });

@@ -146,14 +146,19 @@ test('a limited urgent topic does not hide the lower priorities of its owner', (
     expect((await queue.lease({ order: 'priority', max: 3 })).map(({ priority }) => priority)).toEqual([9, 4, 4]);
   }));
 
-test.each([1, 2])('Q8: calls that only prefetch take no turn from a limited topic, on %d servers', (servers) =>
+test.each([
+  [1, 1],
+  [2, 1],
+  [1, 2],
+  [2, 2],
+])('Q8: calls that only prefetch take no turn from a limited topic, on %d servers, %d ahead', (servers, ahead) =>
   inCluster({ ...CLUSTER, servers }, async ({ queue }) => {
     const limited = await topicsOf(queue, 'limited/');
     await queue.configure('limited/*', { maxInFlight: 100 });
     await queue.configure('p/*', { weight: 2 });
     await fill(queue, [...(await topicsOf(queue)), ...limited], 30);
     const served: string[] = [];
-    for (let call = 0; call < 24; call++) served.push((await queue.lease({ ahead: 1 - (call % 2) }))[0]!.topic);
+    for (let call = 0; call < 24; call++) served.push((await queue.lease({ ahead: call % 2 ? 0 : ahead }))[0]!.topic);
     expect(served).toEqual(expect.arrayContaining([...limited]));
   }),
 );
