@@ -6,7 +6,7 @@
  * a standby is normally idle. An extension cannot save a task from its time-out. So a standby thread settles such a
  * task instead: it sends the outcome of a finished handler, or a release if the handler has not begun.
  *
- * For a server, the standby is a thread. For an embedded queue, see `core/local-leases.ts`.
+ * For a server, the standby is a thread (`standby-thread.ts`). For an embedded queue, see `core/local-leases.ts`.
  */
 import { MessageChannel, type MessagePort, Worker } from 'node:worker_threads';
 import type { SettleRequest } from '../api/queue.ts';
@@ -14,6 +14,7 @@ import { type Cover, localLeases } from '../core/local-leases.ts';
 import type { Backend } from './backend.ts';
 import { HttpQueue } from './http-queue.ts';
 import type { PlainRoute } from './http-transport.ts';
+import { PROGRAM } from './standby-program.ts';
 
 export interface Standby {
   /** @param settlement a request with one item, to send in place of an extension. Ignored for an embedded queue */
@@ -29,76 +30,22 @@ export interface Standby {
  * - `settlement`: the size of the largest settlement that a standby accepts.
  */
 export const CALL_BYTES = { all: 800_000, item: 2_000, settlement: 64 * 1024 } as const;
-/** The shortest time between two calls with settlements, so that those due at nearly the same time share a call. */
-const LINGER_MS = 25;
 const ROUTE_MS = 1_000;
 
-/**
- * The source of the standby thread. It is a string, because a bundler would miss a separate file. The thread ignores
- * answers and errors. It repeats its calls anyway, and `LeaseExtender` checks each lease once the event loop is free.
- */
-const PROGRAM = `
-const open = (options, signal) =>
-  require(options.protocol === 'https:' ? 'node:https' : 'node:http').request({ ...options, signal }).on('error', () => {});
-
-function send({ request, tunnel }, body, signal) {
-  const post = (more) => open({ ...request, ...more }, signal).on('response', (answer) => answer.resume()).end(body);
-  if (tunnel === null) return post({ agent: false });
-  open(tunnel, signal).end().on('connect', ({ statusCode }, socket) => {
-    if (statusCode !== 200) return socket.destroy();
-    post({ defaultPort: 443, createConnection: () => require('node:tls').connect({ ...request, path: null, socket }) });
-  });
+/** The message with which a standby joins the thread. */
+export interface Join {
+  readonly port: MessagePort;
+  readonly leaseMs: number;
+  readonly callBytes: typeof CALL_BYTES;
 }
 
-const { parentPort, receiveMessageOnPort } = require('node:worker_threads');
-
-parentPort.on('message', ({ port, leaseMs }) => {
-  const periodMs = Math.min(leaseMs / 10, 3000);
-  const covers = new Map();
-  let route, timer, ticksAt = Infinity, isClosed = false;
-  const tickBy = (at) => {
-    if (at >= ticksAt || isClosed) return;
-    clearTimeout(timer);
-    timer = setTimeout(tick, (ticksAt = at) - Date.now());
-  };
-  function tick() {
-    // Reads waiting messages first, because they may take a settlement back.
-    for (let next; (next = receiveMessageOnPort(port)); ) apply(next.message);
-    const now = Date.now();
-    let [call, bytes, next] = [{}, 0, now + periodMs];
-    const flush = () => {
-      if (bytes > 0) send(route, JSON.stringify(call), AbortSignal.timeout(10000));
-      [call, bytes] = [{}, 0];
-    };
-    for (const [leaseId, cover] of covers) {
-      if (now >= cover.until) continue;
-      if (cover.from <= now) {
-        const [[kind, items]] = Object.entries(cover.body ? JSON.parse(cover.body) : { extend: [{ leaseId, leaseMs }] });
-        (call[kind] ??= []).push(...items);
-        cover.from = now + periodMs / 2;
-        if ((bytes += ${CALL_BYTES.item} + Buffer.byteLength(cover.body ?? '')) >= ${CALL_BYTES.all}) flush();
-      }
-      if (cover.body) next = Math.min(next, Math.max(cover.from, now + ${LINGER_MS}));
-    }
-    flush();
-    ticksAt = Infinity;
-    tickBy(next);
-  }
-  function apply({ changes, route: latest }) {
-    route = latest ?? route;
-    for (let at = 0; at < changes.length; at += 4) {
-      const [leaseId, from, until, body] = changes.slice(at, at + 4);
-      if (from === null) covers.delete(leaseId);
-      else covers.set(leaseId, { from, until, body });
-      if (body !== null) tickBy(from);
-    }
-  }
-  port.on('message', apply).on('close', () => {
-    isClosed = true;
-    clearTimeout(timer);
-  });
-  tick();
-});`;
+/** The message with which a standby changes its covers. */
+export interface Update {
+  /** `[leaseId, from, until, body, …]`. Node copies a flat list four times as fast as a Map of objects. */
+  readonly changes: (string | number | null)[];
+  /** Null keeps the previous route. The first update has one. */
+  readonly route: PlainRoute | null;
+}
 
 /** All clients of a process share one thread. It starts with the first lease, and ends when its last client closes. */
 let thread: Worker | null = null;
@@ -123,11 +70,8 @@ class ThreadStandby implements Standby {
   readonly #leaseMs: number;
   readonly #closing: AbortSignal;
   readonly #onError: (error: unknown) => void;
-  /**
-   * The changes that the thread has not been sent yet, as `[leaseId, from, until, body, …]`. Node copies a flat list
-   * to a thread four times as fast as a Map of objects.
-   */
-  #changes: (string | number | null)[] = [];
+  /** The changes that the thread has not been sent yet. */
+  #changes: Update['changes'] = [];
   #port: MessagePort | null = null;
   #routeDueAt = 0;
   #hasFailed = false;
@@ -154,7 +98,7 @@ class ThreadStandby implements Standby {
     try {
       if (this.#closing.aborted || this.#hasFailed || this.#changes.length === 0) return;
       this.#port ??= this.#connect();
-      this.#port.postMessage({ changes: this.#changes, route: this.#routeIfDue() });
+      this.#port.postMessage({ changes: this.#changes, route: this.#routeIfDue() } satisfies Update);
     } catch (error) {
       this.#fail(error);
     } finally {
@@ -177,7 +121,7 @@ class ThreadStandby implements Standby {
   #connect(): MessagePort {
     thread ??= startThread();
     const { port1, port2 } = new MessageChannel();
-    thread.postMessage({ port: port2, leaseMs: this.#leaseMs }, [port2]);
+    thread.postMessage({ port: port2, leaseMs: this.#leaseMs, callBytes: CALL_BYTES } satisfies Join, [port2]);
     users.set(port1, this.#fail);
     this.#closing.addEventListener('abort', () => {
       port1.close();

@@ -1,8 +1,12 @@
 /** Handlers that await and then block the event loop. The worker is a process of its own, so the server goes on. */
 import { spawn } from 'node:child_process';
+import { writeFile } from 'node:fs/promises';
 import http from 'node:http';
 import net from 'node:net';
+import { join } from 'node:path';
 import { setImmediate } from 'node:timers/promises';
+import { fileURLToPath, pathToFileURL } from 'node:url';
+import { build } from 'esbuild';
 import { expect, onTestFinished, vi } from 'vitest';
 import { HttpQueue } from '../../src/client/http-queue.ts';
 import { Client } from '../../src/client/index.ts';
@@ -11,9 +15,11 @@ import { eventually, serverForTest } from '../http/support/server.ts';
 import { makeAuthority } from '../support/authority.ts';
 import { listen } from '../support/listen.ts';
 import { tasksOf } from '../support/queue.ts';
+import { tempDir } from '../support/temp.ts';
 import { it } from './support/queue.ts';
 
-const IMPORT_CLIENT = `import { Client } from '${new URL('../../dist/client/index.js', import.meta.url)}';`;
+const CLIENT = new URL('../../dist/client/index.js', import.meta.url);
+const IMPORT_CLIENT = `import { Client } from '${CLIENT}';`;
 
 /** Each handler blocks until the worker's input ends. */
 const WORKER = `
@@ -86,6 +92,25 @@ it('a blocked worker keeps its leases, also with TLS through a proxy', async () 
     expect(await finalStates(queue)).toEqual(Array(3).fill('done'));
   };
   await Promise.all([run(plain.queue, plain.url), run(secure.queue, 'https://192.0.2.1')]);
+});
+
+it('the standby thread survives a bundler that renames functions, and adds helpers', async () => {
+  const { outputFiles } = await build({
+    stdin: { contents: MIXED_WORKER.replace(`'${CLIENT}'`, JSON.stringify(fileURLToPath(CLIENT))), resolveDir: '.' },
+    bundle: true,
+    platform: 'node',
+    target: 'es2020',
+    minify: true,
+    keepNames: true,
+    write: false,
+  });
+  const { queue, url } = await serverForTest();
+  await queue.enqueue('t', [{ payload: 'works', maxRunMs: 4_000, maxAttempts: 1 }, { payload: 'blocks' }]);
+  const file = join(tempDir(), 'worker.cjs');
+  await writeFile(file, outputFiles[0]!.text);
+  startWorker({ url }, {}, `import '${pathToFileURL(file)}';`);
+  await eventually(async () => (await queue.tasks('t', {})).tasks.some(({ settledAt }) => settledAt !== null));
+  expect(queue.status().succeeded).toBe(1);
 });
 
 it('finished tasks with a time-out are settled while the next handler blocks', async () => {
