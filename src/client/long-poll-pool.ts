@@ -2,9 +2,9 @@ import { Semaphore } from '../core/semaphore.ts';
 import type { Connection } from './connection.ts';
 import { ConnectionError, isTransient } from './errors.ts';
 
-/** About the longest delay of a result, while at most 40 calls wait for two connections. */
+/** About the longest delay of a result, while at most 80 calls wait for four connections. */
 const LONGEST_SHORT_MS = 250;
-/** Limits two connections to 160 polls a second, unless their tasks finish. */
+/** Limits each connection to about 80 polls a second, unless their tasks finish. */
 const SHORTEST_MS = 12;
 
 /**

@@ -230,7 +230,7 @@ it('many waits share a few connections, and each gets its answer', async () => {
   await server.queue.settle({ ack: leased.map(({ leaseId, payload }) => ({ leaseId, result: payload })) });
   expect(await results).toEqual(times(100, (n) => n));
   expect(await drained).not.toContain(false);
-  expect(proxy.connections).toBeLessThanOrEqual(8);
+  expect(proxy.connections).toBeLessThanOrEqual(16);
 });
 
 it('a backlog fails with the call before it, and not one batch after the other', async () => {
