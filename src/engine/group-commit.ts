@@ -68,6 +68,7 @@ export class GroupCommit {
   readonly #sent: SentCommit[] = [];
   #lastSentAt = Number.NEGATIVE_INFINITY;
   #refusedAt = Number.NEGATIVE_INFINITY;
+  #rollbacks = 0;
   #fenced: FencedError | null = null;
 
   constructor(store: Store, state: State, env: CommitEnvironment, on: CommitEvents) {
@@ -111,6 +112,17 @@ export class GroupCommit {
   assertNotStalled(): void {
     if (!this.#sent[0]?.isStalled) return;
     throw new StoreUnavailableError(`a commit has got no answer for more than ${CALLER_TIMEOUT_MS + STALLED_MS} ms`);
+  }
+
+  /**
+   * Guards long work that reads memory between its decisions. A rollback can bring back rows that the work has skipped.
+   * @returns a check for the work's last decision. It throws StoreUnavailableError if a rollback has happened since
+   */
+  watchForRollback(): () => void {
+    const before = this.#rollbacks;
+    return () => {
+      if (this.#rollbacks !== before) throw new StoreUnavailableError('the store has refused a commit during the call');
+    };
   }
 
   /**
@@ -204,6 +216,7 @@ export class GroupCommit {
     if (index < 0) return;
     const wasLate = this.isLate;
     this.#refusedAt = this.#env.monotonic();
+    this.#rollbacks++;
     const refused = this.#sent.splice(index);
     // Rejects the callers of the unsent commit too. They may have read changes that are now rolled back.
     this.#next?.reject(error);

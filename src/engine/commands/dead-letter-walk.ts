@@ -109,7 +109,8 @@ async function withReason(engine: Engine, page: readonly KeyOf<'task'>[], reason
   };
   while (matches.length < page.length) {
     await steps.turn(page[0]!.topic);
-    matches.push(...(await engine.execute(examineSlice, () => false)));
+    // A match must be durable. After a rollback, a letter with another reason could get the same id.
+    matches.push(...(await engine.execute(examineSlice, (slice) => slice.includes(true))));
   }
   return page.filter((_, index) => matches[index]);
 }

@@ -36,10 +36,12 @@ export function decodeGrants(engine: Engine, grants: readonly Grant[]): Promise<
 
 /** Releases tasks that no worker will receive. See `releaseUndelivered`. */
 export function releaseGrants(engine: Engine, grants: readonly Grant[], delayMs = 0): Promise<void> {
+  // While the store is late, memory may show a release that the store will refuse.
+  const mayBeHeld = (): boolean => engine.commits.isLate || grants.some((grant) => isHeld(engine, grant));
   const context: ReleaseContext = {
     timer: engine.env.timer,
     settle: (request) => settle(engine, request).catch((error: unknown) => Promise.reject(toQueueError(error))),
-    isOver: () => engine.scheduler.waiters.isStopped || !grants.some((grant) => isHeld(engine, grant)),
+    isOver: () => engine.scheduler.waiters.isStopped || !mayBeHeld(),
     // Ignores a failed release, because the tasks return anyway when their leases run out.
     onError: () => {},
   };

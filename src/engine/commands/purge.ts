@@ -112,9 +112,11 @@ async function cancelAllPurged(engine: Engine, name: string): Promise<void> {
     return { logs, era, isPurging: row?.purging === 1 };
   });
   if (!isPurging) return;
+  const checkRollback = engine.commits.watchForRollback();
   for (const log of [...logs])
     await (log.tier === DELAYED_TIER ? cancelDelayed(engine, log) : cancelReady(engine, log));
   await engine.execute(() => {
+    checkRollback();
     const topic = state.topic(name);
     if (topic.era === era && topic.row?.purging === 1) changeTopic(state, topic, topic.own, { purging: 0 });
   });

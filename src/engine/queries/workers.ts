@@ -118,11 +118,14 @@ export async function endLeases(
   leasedUntil = Number.POSITIVE_INFINITY,
 ): Promise<void> {
   const { isRecovering } = engine.timerReader;
+  const checkRollback = engine.commits.watchForRollback();
   const leased: Lease[] = [];
   await eachLease(engine, (lease) => {
     if (lease.worker === worker && (only === null || mayUse(only, lease.topic))) leased.push(lease);
   });
   await expireLeases(engine, leased, (row) => row.worker === worker && row.leasedAt! <= leasedUntil);
+  // Waits for a commit even if no lease was found, because the settlement that ended one may not be durable yet.
+  await engine.execute(checkRollback);
   if (isRecovering) throw new QueueError('busy', 'The server is still loading the leases of its topics. Try again.');
 }
 
