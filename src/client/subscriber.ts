@@ -49,6 +49,7 @@ const AWAITED_POLL_MS = 250;
  */
 export class Subscriber<K extends Task = Task> extends Drainable implements AsyncIterable<K> {
   readonly #context: ClientContext;
+  readonly #parent: Parent;
   readonly #fetcher: Fetcher;
   readonly #runner: Runner;
   readonly #settlements: Settlements;
@@ -73,6 +74,7 @@ export class Subscriber<K extends Task = Task> extends Drainable implements Asyn
     const onLeaseError = (error: unknown): void => this.#report(error, 'lease');
     const counting = { closing, beginWork: () => this.beginWork(), endWork: () => this.endWork() };
     this.#context = context;
+    this.#parent = parent;
     this.#presence =
       settings.returnAfterMs === null
         ? null
@@ -223,6 +225,7 @@ export class Subscriber<K extends Task = Task> extends Drainable implements Asyn
     this.#fetcher.stop();
     if (this.#runs.size === 0) return;
     const timer = setInterval(() => {
+      this.#updatePresence();
       for (const slots of this.#runs) void slots.serveAwaited();
     }, AWAITED_POLL_MS).unref();
     this.closing.addEventListener('abort', () => clearInterval(timer));
@@ -267,9 +270,14 @@ export class Subscriber<K extends Task = Task> extends Drainable implements Asyn
     };
   }
 
-  /** Keeps the presence connection open while the worker holds or wants tasks. A task can outlive its iterator. */
+  /**
+   * Keeps the presence connection open while the worker holds or wants tasks. A task can outlive its iterator. During a
+   * drain, a run may still lease a task for any running handler of the client (`Slots.serveAwaited`).
+   */
   #updatePresence(): void {
-    this.#presence?.setConnected(!this.isClosed && this.#consumers + this.#fetcher.takenCount > 0);
+    if (this.#presence === null) return;
+    const isBusy = this.#consumers + this.#fetcher.takenCount > 0;
+    this.#presence.setConnected(!this.isClosed && (isBusy || (this.#runs.size > 0 && this.#parent.hasRunningTasks())));
   }
 
   /** Waits for an iterator's next task. @returns null if there are no further tasks */

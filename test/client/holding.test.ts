@@ -40,6 +40,27 @@ it('a worker stays present until the last task of its iteration is settled', asy
   expect((await present.promise).aborted).toBe(true);
 });
 
+it('an idle worker stays present in a drain, while another handler may wait for one of its tasks', async () => {
+  const [present, begun, mayGoOn] = [deferred<AbortSignal>(), deferred<void>(), deferred<void>()];
+  const { queue, client } = await startTapped(() => ({
+    presence: (_worker, _ms, signal) => new Promise(() => present.resolve(signal)),
+  }));
+  const { id } = await queue.enqueue('parent', { payload: 1 });
+  const idle = client.subscriber('child', { returnAfterMs: 1_000 }).run(async () => (await present.promise).aborted);
+  void client.subscriber('parent').run(async () => {
+    begun.resolve();
+    await mayGoOn.promise;
+    return (await client.publisher().publish('child', 1)).result();
+  });
+  await begun.promise;
+  const drained = client.drain();
+  await idle;
+  mayGoOn.resolve();
+  await drained;
+  expect(await queue.task('parent', id!)).toMatchObject({ state: 'done', result: false });
+  expect((await present.promise).aborted).toBe(true);
+});
+
 it('a worker that has become slow releases the tasks that it has leased ahead', async () => {
   const released = deferred<void>();
   const { queue, client } = await startTapped((queue) => ({
