@@ -75,10 +75,10 @@ export class Delivery implements Task, LeaseListener {
    */
   onRefused: ((error: QueueError) => void) | null = null;
   /**
-   * The error with which the queue refused the last `fail`, `release` or `snooze`. If the handler then returns, the
-   * runner fails the task instead of completing it.
+   * The last settlement that the queue has refused. If the handler then returns, the runner fails the task instead of
+   * completing it. Only a returned result replaces a refused ack.
    */
-  giveBackError: QueueError | null = null;
+  refused: { readonly name: SettleName; readonly error: QueueError } | null = null;
   /** When user code got the task, by `performance.now()`. Null: not yet. */
   #begunAt: number | null = null;
   #settledAt: number | null = null;
@@ -377,7 +377,7 @@ export class Delivery implements Task, LeaseListener {
     else {
       this.#isSettled = false;
       this.#lease.keep();
-      if (name !== 'ack') this.giveBackError = refusal;
+      this.refused = { name, error: refusal };
       this.onRefused?.(refusal);
     }
     throw refusal;

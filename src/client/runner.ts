@@ -223,7 +223,8 @@ export class Runner {
       return this.fail(task, outcome.error);
     }
     if (task.isSettled) return;
-    if (task.giveBackError !== null) return onRefused(task.giveBackError);
+    const { refused } = task;
+    if (refused !== null && (refused.name !== 'ack' || outcome.result === undefined)) return onRefused(refused.error);
     try {
       await task.success(outcome.result);
     } catch (error) {

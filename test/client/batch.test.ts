@@ -146,6 +146,18 @@ it('a task fails if the queue refuses a settlement that its handler did not awai
   expect(await outcomesIn(queue)).toEqual([['dead', 1, expect.stringContaining('delayMs')]]);
 });
 
+it.for([
+  [undefined, 'dead'],
+  ['instead', 'done'],
+])(
+  'after a refused result, a handler that returns %s leaves its task %s',
+  async ([result, state], { client, queue }) => {
+    const { id } = await queue.enqueue('t', { payload: 0, maxAttempts: 1 });
+    void client.subscriber('t').run((task) => task.success({ n: 1n }).catch(() => result));
+    expect(await queue.task('t', id!, { waitMs: 10_000 })).toMatchObject({ state });
+  },
+);
+
 it.each([
   ['too long', 1e15],
   ['missing', undefined as never],
