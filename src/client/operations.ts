@@ -97,11 +97,12 @@ export class Operations {
 
   call(name: ClientOperation, args: readonly unknown[]): Promise<unknown> {
     const { writes, params = [] } = OPERATIONS[name];
-    if (!writes) return this.#call(name, args, this.#closing);
-    // The signal of a bulk call, such as a purge, also ends its retries.
+    // The caller's signal also ends the retries, and the wait for a connection. An embedded read needs neither.
     const { signal } = (args[params.length] ?? {}) as { readonly signal?: unknown };
-    const { controller, unlink } = abortedBy(this.#closing, signal instanceof AbortSignal ? signal : undefined);
+    const endsEarly = signal instanceof AbortSignal && (writes || this.#isRemote);
+    const { controller, unlink } = abortedBy(this.#closing, endsEarly ? signal : undefined);
     const call = this.#call(name, args, controller.signal).finally(unlink);
+    if (!writes) return call;
     this.#writes.add(call);
     return call.finally(() => this.#writes.delete(call));
   }

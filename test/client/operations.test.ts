@@ -103,6 +103,17 @@ it.for(['down', 'silent'])('drained keeps its time-out while the server is %s', 
   expect(await Promise.all([0, 50].map((timeoutMs) => client.drained('t', { timeoutMs })))).toEqual([false, false]);
 });
 
+it('a read ends with its signal, also while it waits for a connection', async () => {
+  const proxy = await startProxy((await serverForTest()).url);
+  proxy.hold();
+  const client = clientFor(proxy.url, { requestTimeoutMs: 600_000 });
+  for (const other of times(8, () => client.topic('other'))) other.catch(() => {});
+  const stop = new AbortController();
+  const reading = client.task('t', 'id', { signal: stop.signal });
+  stop.abort(new Error('enough'));
+  await expect(reading).rejects.toThrow('enough');
+});
+
 it('drained of an HttpQueue keeps its time-out while the server is silent', async () => {
   const proxy = await startProxy((await serverForTest()).url);
   proxy.hold();
