@@ -174,6 +174,7 @@ export class Client<T extends Topics<T> = AnyTopics> extends ClientBase implemen
       phase,
       isPastDeadline: () => this.#drain.isPastDeadline,
       hasRunningTasks: () => [...this.#parts].some((part) => part instanceof Subscriber && part.hasRunningTasks),
+      drain: (options) => this.drain(options),
       parts: this.#parts,
     };
     // Lifts Node's limit of listeners, because each call in flight adds some to this signal.

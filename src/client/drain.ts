@@ -69,6 +69,10 @@ export class Drain {
     this.#host = host;
   }
 
+  get hasStarted(): boolean {
+    return this.#over !== null;
+  }
+
   get isPastDeadline(): boolean {
     return this.#deadline === Number.NEGATIVE_INFINITY;
   }

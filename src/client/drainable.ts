@@ -39,6 +39,8 @@ export interface Parent {
   isPastDeadline(): boolean;
   /** Whether a subscriber has handed out a task that is unsettled, or whose handler still runs. */
   hasRunningTasks(): boolean;
+  /** The client's own `drain`. */
+  drain(options: DrainOptions): Promise<void>;
   /** The publishers and subscribers that drain and close with the client. Each adds and removes itself. */
   readonly parts: Set<Drainable>;
 }
@@ -94,6 +96,8 @@ export abstract class Drainable implements TwoPhase {
 
   drain(options: DrainOptions = {}): Promise<void> {
     this.followParent();
+    // If the client's drain has closed this object, its outcome counts. So shutdown hooks can run in any order.
+    if (this.#parent.phase() === 'closed' && !this.#drain.hasStarted) return this.#parent.drain(options);
     return this.#drain.start(options);
   }
 

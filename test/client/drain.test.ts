@@ -18,6 +18,13 @@ import { clientFor, heldHandler, it, onBoth, stands, startTapped, startWorld, un
 
 const HOUR_MS = 3_600_000;
 
+it('the drain of a subscriber or publisher succeeds after that of its client', async ({ client, publisher }) => {
+  const subscriber = client.subscriber('mail');
+  void subscriber.run(() => {});
+  await client.drain();
+  await expect(Promise.all([subscriber.drain(), publisher.drain()])).resolves.toHaveLength(2);
+});
+
 onBoth('startDraining', (it) => {
   it('refuses new publishes and leases of the whole client, at once and for good', async ({ client, publisher }) => {
     const subscriber = client.subscriber('mail');
