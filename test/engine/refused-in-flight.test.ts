@@ -3,6 +3,7 @@ import { setImmediate } from 'node:timers/promises';
 import { expect, test } from 'vitest';
 import { deferred } from '../../src/engine/util/deferred.ts';
 import { type Change, StoreUnavailableError } from '../../src/storage/store.ts';
+import type { TaskRow } from '../../src/storage/tables.ts';
 import { tasksOf } from '../support/queue.ts';
 import { times } from '../support/times.ts';
 import { Server } from './support/server.ts';
@@ -87,9 +88,9 @@ test.each(MOMENTS)('a purge cancels the tasks that a refused lease call had canc
   await turns(moment);
   refuseAll();
   await Promise.all([purging, leasing]);
-  await expect.poll(() => server.tables.find('topic', { topic: 't' })!.purging).toBe(0);
-  const statuses = times(1_500, (id) => server.tables.find('task', { topic: 't', tier: 5, id })!.status);
-  expect(new Set(statuses)).toEqual(new Set(['cancelled']));
+  await expect.poll(() => server.tables.find('topic', { topic: 't' })).toMatchObject({ purging: 0 });
+  const rows = times(1_500, (id) => server.tables.find('task', { topic: 't', tier: 5, id }) as TaskRow);
+  expect(new Set(rows.map(({ status }) => status))).toEqual(new Set(['cancelled']));
 });
 
 test('ending the leases of a worker fails if its last release is refused', async () => {
