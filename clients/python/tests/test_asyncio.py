@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import sys
 import threading
 import time
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterator, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Coroutine, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
@@ -380,12 +381,30 @@ def test_many_tasks_in_and_a_batch_out(server: Server, topic: str) -> None:
     run(server, body)
 
 
-def test_a_cancelled_task_that_stops_its_batch_fails_no_other_task(server: Server, topic: str) -> None:
+async def wrap_in_error(call: Coroutine[Any, Any, None]) -> None:
+    try:
+        await call
+    except EbbmarkError as error:
+        raise RuntimeError("failed to import") from error
+
+
+async def wrap_in_group(call: Coroutine[Any, Any, None]) -> None:
+    if sys.version_info >= (3, 11):
+        async with asyncio.TaskGroup() as group:
+            group.create_task(wrap_in_error(call))
+    else:
+        await call
+
+
+@pytest.mark.parametrize("wrap", [asyncio.ensure_future, wrap_in_error, wrap_in_group])
+def test_a_cancelled_task_that_stops_its_batch_fails_no_other_task(
+    server: Server, topic: str, wrap: Callable[[Coroutine[Any, Any, None]], Awaitable[None]]
+) -> None:
     async def body(client: AsyncClient) -> None:
         async def handle(batch: Sequence[AsyncTask[int]]) -> None:
             if len(batch) == 3:
                 await client.cancel(topic, batch[0].id)
-                await batch[0].success()
+                await wrap(batch[0].success())
 
         await client.publisher().publish_many(NewTask(topic, number, max_attempts=1) for number in range(3))
         worker = asyncio.create_task(client.subscriber(topic).run_batch(handle))

@@ -43,7 +43,7 @@ def failure_fields(reason: object, *, is_final: bool = False) -> bytes:
 def error_fields(error: BaseException) -> bytes:
     """Only the fields that describe the error. The caller decides whether and when the task runs again."""
     error = _unwrapped(error)
-    causes = [{**_identity(cause), "message": _message(cause)} for cause in islice(_causes(error), _CAUSES)]
+    causes = [{**_identity(cause), "message": _message(cause)} for cause in islice(causes_of(error), _CAUSES)]
     return encode_fields(
         reason=_message(error) or (causes and causes[0]["message"]) or type(error).__name__,
         error={**_identity(error), "stack": _utf8(_stack(error)), **({"causes": causes} if causes else {})},
@@ -96,7 +96,8 @@ def _members(error: BaseException) -> Sequence[BaseException]:
     return getattr(error, "exceptions", ()) if is_group else ()
 
 
-def _causes(error: BaseException) -> Iterator[BaseException]:
+def causes_of(error: BaseException) -> Iterator[BaseException]:
+    """The errors that this one wraps, at any depth: its cause or context, and the members of a group."""
     seen = {id(error)}
     unvisited = deque([error])
     while unvisited:

@@ -11,6 +11,7 @@ from typing import Any, TypeVar, cast
 from ._batcher import answer_to_come
 from ._call import UNSET
 from ._errors import EbbmarkError, LeaseLostError, UnrecoverableError, invalid, is_about_content, is_refusal
+from ._failure import causes_of
 from ._log import log
 from ._task import BaseTask
 
@@ -69,12 +70,17 @@ def settle_all(tasks: Sequence[BaseTask[Any]], outcomes: Sequence[object]) -> li
             log.warning("the handler failed on %r", task, exc_info=outcome)
         if not task.settled and not task.signal.aborted:
             answers.append(answer_to_come())
-            if has_aborted and isinstance(outcome, LeaseLostError):
+            if has_aborted and _is_lease_lost(outcome):
                 # The end of one attempt has stopped the handler of a batch. That is no failure of its other tasks.
                 task._release(None, UNSET, None).add_done_callback(partial(_finish, answers[-1]))
             else:
                 _settle(task, outcome, answers[-1])
     return answers
+
+
+def _is_lease_lost(outcome: object) -> bool:
+    errors = (outcome, *causes_of(outcome)) if isinstance(outcome, BaseException) else ()
+    return any(isinstance(error, LeaseLostError) for error in errors)
 
 
 def _finish(done: Future[None], _: object) -> None:
