@@ -627,3 +627,25 @@ def test_a_blocked_loop_neither_repeats_finished_work_nor_starts_ended_attempts(
     asyncio.run(main())
     assert started == [0, 1]
     assert {task.payload: task.state for task in client.tasks(topic).tasks} == {0: "done", 1: "ready", 2: "ready"}
+
+
+def test_a_typed_result_is_built_on_the_thread_of_its_caller(client: Client, server: Server, topic: str) -> None:
+    threads: list[threading.Thread] = []
+
+    @dataclass
+    class Receipt:
+        number: int
+
+        def __post_init__(self) -> None:
+            threads.append(threading.current_thread())
+
+    async def body(other: AsyncClient) -> None:
+        again = await other.publisher().publish(typed, 1, message_id="one")
+        assert (await again.result()).number == (await other.result(typed, again.id)).number == 7
+
+    typed = Topic(topic, payload=int, result=Receipt)
+    published = client.publisher().publish(typed, 1, message_id="one")
+    client.subscriber(topic).next_task().success({"number": 7})
+    assert published.result().number == client.result(typed, published.id).number == 7
+    run(server, body)
+    assert threads == [threading.current_thread()] * 4

@@ -272,3 +272,15 @@ def test_publish_many_stores_what_it_has_read_before_its_iterable_fails(
     with pytest.raises(OSError, match="cut off"), Client(server.url) as short_lived:
         short_lived.publisher().publish_many(rows())
     assert client.topic(topic).counts.ready == 1500
+
+
+def test_the_payload_of_a_schedule_is_encoded_on_the_thread_of_its_caller(client: Client, topic: str) -> None:
+    threads: list[threading.Thread] = []
+
+    class Model:
+        def model_dump(self, **_: object) -> None:
+            threads.append(threading.current_thread())
+
+    client.set_schedule("encoded", topic=topic, pattern="0 3 29 2 *", payload=Model())
+    client.delete_schedule("encoded")
+    assert threads == [threading.current_thread()]

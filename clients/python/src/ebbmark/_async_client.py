@@ -17,12 +17,13 @@ from ._async_operations import AsyncOperations
 from ._async_slots import run_in_tasks
 from ._batcher import answer_to_come
 from ._call import Call
+from ._convert import from_json
 from ._engine import awaited
 from ._errors import ClientClosedError, ClientDrainingError, EbbmarkError, QueueError
 from ._json import Duration
 from ._publishing import BulkPublish, NewTask, PublishOptions, PublishSummary, publish
 from ._task import AsyncTask, Task
-from ._topic import AnyTopic, Payload, Result, Topic
+from ._topic import AnyTopic, Payload, Result, Topic, as_topic
 from ._worker import TICK_SECONDS
 from .models import TaskInfo
 
@@ -57,7 +58,7 @@ class AsyncClient(base.BaseClient, AsyncOperations):
 
     async def result(self, topic: str | Topic[Any, Result], id: str, timeout: Duration | None = None) -> Result:
         """See `Client.result`."""
-        result: Result = await awaited(self._result(topic, id, timeout))
+        result: Result = from_json(as_topic(topic).result, await awaited(self._result(topic, id, timeout)))
         return result
 
     async def task_by_message_id(self, topic: AnyTopic, message_id: str) -> TaskInfo:
@@ -97,7 +98,8 @@ class AsyncClient(base.BaseClient, AsyncOperations):
 class AsyncPublishedTask(base.BasePublishedTask, Generic[Result]):
     async def result(self, timeout: Duration | None = None) -> Result:
         """See `PublishedTask.result`."""
-        result: Result = await awaited(self._client._result(self._topic, self.id, timeout))
+        value = await awaited(self._client._result(self._topic, self.id, timeout))
+        result: Result = from_json(self._topic.result, value)
         return result
 
 

@@ -47,6 +47,12 @@ class Call:
     is_bulk: bool = False
     is_repeatable: bool = True
     """Whether the client may repeat the call after a lost answer."""
+    content: bytes | None = field(init=False)
+    """The encoded body."""
+
+    def __post_init__(self) -> None:
+        """Encodes on the caller's thread, because a payload runs the program's code. Raises `invalid-input`."""
+        object.__setattr__(self, "content", None if self.body is None else encode(_fields(self.body), ""))
 
     def target(self) -> str:
         """The path with its query. Raises QueueError `invalid-input`."""
@@ -54,10 +60,6 @@ class Call:
         fields = _fields(self.query).items()
         query = urlencode({key: str(value).lower() if isinstance(value, bool) else value for key, value in fields})
         return f"{path}?{query}" if query else path
-
-    def content(self) -> bytes | None:
-        """The body. Raises QueueError `invalid-input`."""
-        return None if self.body is None else encode(_fields(self.body), "")
 
     def wait_seconds(self) -> float:
         return _BULK_SECONDS if self.is_bulk else seconds(self.wait or 0, "wait")

@@ -71,7 +71,7 @@ class Calls:
         return page.tasks[0]
 
     async def result(self, topic: Topic[Any, Any], id: str, timeout: float | None) -> Any:
-        """Waits until the task is settled."""
+        """Waits until the task is settled. The caller builds the typed result, because that runs the program's code."""
         answer = await self._track(self._poll("/v1/topics/{}/tasks/{}", [topic, id], "waitMs", "settledAt", timeout))
         if answer is None:
             raise ResultTimeoutError(
@@ -81,7 +81,7 @@ class Calls:
         if task.state != "done":
             error = task.attempts[-1].error if task.state == "dead" and task.attempts else None
             raise TaskFailedError(topic.name, id, task.state, task.reason, error)
-        return from_json(topic.result, task.result)
+        return task.result
 
     async def drained(self, topic: AnyTopic, timeout: float | None) -> bool:
         try:
@@ -94,12 +94,12 @@ class Calls:
 
     async def _send(self, call: Call, retry: Call | None = None, waited: float = 0) -> Any:
         """Retry: gives the path and query for each try after the first. Waited: shortens `retry_for`."""
-        core, content = self._core, call.content()
+        core = self._core
         targets = chain([call.target()], repeat((retry or call).target()))
 
         async def send() -> Any:
             async with self._bulk_turns if call.is_bulk else nullcontext():
-                return await core.request(call.method, next(targets), content, call.wait_seconds())
+                return await core.request(call.method, next(targets), call.content, call.wait_seconds())
 
         return await core.link.call(
             send,

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from . import _base as base
 from ._call import Call
+from ._convert import from_json
 from ._engine import check_wait, wait_for, wait_or_cancel
 from ._errors import ClientClosedError, ClientDrainingError, QueueError
 from ._json import Duration
@@ -16,7 +17,7 @@ from ._operations import Operations
 from ._publishing import BulkPublish, NewTask, PublishOptions, PublishSummary, publish
 from ._task import Task
 from ._thread_slots import run_in_threads
-from ._topic import AnyTopic, Payload, Result, Topic
+from ._topic import AnyTopic, Payload, Result, Topic, as_topic
 from ._worker import calling_queue
 from .models import TaskInfo
 
@@ -61,7 +62,7 @@ class Client(base.BaseClient, Operations):
 
     def result(self, topic: str | Topic[Any, Result], id: str, timeout: Duration | None = None) -> Result:
         """Like `PublishedTask.result`, for a task that any process has published."""
-        result: Result = wait_or_cancel(self._result(topic, id, timeout))
+        result: Result = from_json(as_topic(topic).result, wait_or_cancel(self._result(topic, id, timeout)))
         return result
 
     def task_by_message_id(self, topic: AnyTopic, message_id: str) -> TaskInfo:
@@ -102,7 +103,8 @@ class PublishedTask(base.BasePublishedTask, Generic[Result]):
         Raises TaskFailedError if the task is dead, expired or cancelled.
         Raises ResultTimeoutError after `timeout` seconds.
         """
-        result: Result = wait_or_cancel(self._client._result(self._topic, self.id, timeout))
+        value = wait_or_cancel(self._client._result(self._topic, self.id, timeout))
+        result: Result = from_json(self._topic.result, value)
         return result
 
 
