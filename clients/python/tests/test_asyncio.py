@@ -649,3 +649,33 @@ def test_a_typed_result_is_built_on_the_thread_of_its_caller(client: Client, ser
     assert published.result().number == client.result(typed, published.id).number == 7
     run(server, body)
     assert threads == [threading.current_thread()] * 4
+
+
+@pytest.mark.parametrize("end", ["cancel", "close", "deadline"])
+def test_the_end_of_a_worker_cancels_a_handler_that_has_settled_its_task(
+    server: Server, topic: str, end: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    async def body(client: AsyncClient) -> None:
+        settled = asyncio.Event()
+        cancelled: list[bool] = []
+
+        async def handle(task: AsyncTask[int]) -> None:
+            await task.success()
+            settled.set()
+            try:
+                await asyncio.Event().wait()
+            finally:
+                cancelled.append(task.settled)
+
+        await client.publisher().publish(topic, 1)
+        worker = asyncio.create_task(client.subscriber(topic).run(handle))
+        await settled.wait()
+        if end == "cancel":
+            worker.cancel()
+        else:
+            await (client.close() if end == "close" else client.drain(timeout=0))
+        await asyncio.wait([worker])
+        assert cancelled == [True]
+
+    run(server, body)
+    assert "the handler" not in caplog.text

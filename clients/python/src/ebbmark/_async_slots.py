@@ -18,18 +18,29 @@ from ._task import AsyncTask
 from ._worker import GRACE_SECONDS, TICK_SECONDS, Slot, Worker, is_abandoned
 
 BatchHandler: TypeAlias = Callable[[Sequence[AsyncTask[Any]]], Awaitable[object]]
+_Cancels: TypeAlias = weakref.WeakSet[Callable[[], None]]
+"""For each running handler, a function that cancels it if it should stop."""
 
 
 async def run_in_tasks(worker: Worker, handler: BatchHandler) -> None:
     """Supervises the slots until the client drains. If it is cancelled, it gives the running tasks back."""
     running: set[asyncio.Task[None]] = set()
-    watch_subtasks(asyncio.get_running_loop())
-    watch_executors(asyncio.get_running_loop())
+    cancels: _Cancels = weakref.WeakSet()
+    loop = asyncio.get_running_loop()
+    watch_subtasks(loop)
+    watch_executors(loop)
+
+    def cancel_handlers() -> None:
+        for cancel in list(cancels):
+            cancel()
+
+    # The signal of a settled task does not abort when the worker ends, but its handler may still be running.
+    worker.leasing.ended.add_done_callback(lambda _: _call_soon(loop, cancel_handlers))
 
     async def run(slot: Slot) -> None:
         with contextlib.suppress(ClientDrainingError, ClientClosedError):
             while not slot.is_hung:
-                await _run_once(worker, slot, handler)
+                await _run_once(worker, slot, handler, cancels)
 
     def start(slot: Slot) -> None:
         def end(task: asyncio.Task[None]) -> None:
@@ -58,7 +69,12 @@ async def run_in_tasks(worker: Worker, handler: BatchHandler) -> None:
     await stop()
 
 
-async def _run_once(worker: Worker, slot: Slot, handler: BatchHandler) -> None:
+def _call_soon(loop: asyncio.AbstractEventLoop, callback: Callable[[], None]) -> None:
+    with contextlib.suppress(RuntimeError):  # The loop is closed.
+        loop.call_soon_threadsafe(callback)
+
+
+async def _run_once(worker: Worker, slot: Slot, handler: BatchHandler, cancels: _Cancels) -> None:
     was_stopped = worker.leasing.is_stopped
     leases = [lease for lease in await awaited(worker.take()) if lease.is_open]
     tasks: list[AsyncTask[Any]] = [AsyncTask(*worker.subscriber._begin(worker.leasing, lease)) for lease in leases]
@@ -90,7 +106,7 @@ async def _run_once(worker: Worker, slot: Slot, handler: BatchHandler) -> None:
         except BaseException as error:
             # The attempt fails before the worker exits. Otherwise the task would end one worker after the other.
             fatal = error if isinstance(error, SystemExit) else None
-            return error
+            return None if is_cancelled and isinstance(error, asyncio.CancelledError) else error
         # Settles at once, because other handlers may block the loop beyond a time-out or a deadline.
         # A loop that shuts down cancels both slot and handler. The handler may then return without its work done.
         if not ended.cancelled() and not has_abandoned_jobs():
@@ -107,7 +123,7 @@ async def _run_once(worker: Worker, slot: Slot, handler: BatchHandler) -> None:
     def cancel_if_abandoned() -> None:
         nonlocal is_cancelled
         # Only once, because a second cancellation would interrupt the handler's cleanup.
-        if not is_cancelled and is_abandoned(tasks):
+        if not is_cancelled and (is_abandoned(tasks) or worker.leasing.ended.done()):
             is_cancelled = handling.cancel()
 
     # A cycle through the signals would keep the payloads and outcomes in memory.
@@ -115,8 +131,7 @@ async def _run_once(worker: Worker, slot: Slot, handler: BatchHandler) -> None:
 
     def on_abort() -> None:
         if cancel := weak_cancel():
-            with contextlib.suppress(RuntimeError):  # The loop is closed.
-                loop.call_soon_threadsafe(cancel)
+            _call_soon(loop, cancel)
 
     loop = asyncio.get_running_loop()
     slot.tasks, slot.leases = tasks, leases
@@ -126,6 +141,7 @@ async def _run_once(worker: Worker, slot: Slot, handler: BatchHandler) -> None:
     ended: asyncio.Future[None] = loop.create_future()
     # A task of its own gives the handler its own context, and its own cancellation.
     handling = loop.create_task(handle())
+    cancels.add(cancel_if_abandoned)
     for task in tasks:
         task.signal._on_abort(on_abort)
     handling.add_done_callback(lambda _: None if ended.cancelled() else ended.set_result(None))

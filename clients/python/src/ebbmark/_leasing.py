@@ -10,6 +10,7 @@ from collections.abc import Callable, Sequence
 from concurrent.futures import Future
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from ._engine import signal_safe
 from ._errors import (
     AttemptEndedError,
     ClientClosedError,
@@ -82,6 +83,8 @@ class Leasing(LeaseExtender):
         self._polling = asyncio.Lock()
         self._is_due = False
         self.is_shut_down = False
+        self.ended: Future[None] = signal_safe(Future())
+        """Done once `shut_down` or `close` has aborted the open tasks."""
         self._stop: asyncio.Future[None] | None = None
         """Ends the lease call that is under way; None if there is none."""
         self._calling: asyncio.Task[None] | None = None
@@ -178,6 +181,7 @@ class Leasing(LeaseExtender):
         self.presence.stop()
         for lease in list(self.leases):
             self.abort(lease, AttemptEndedError("drained", "the worker stopped, and gave the task back"), "release")
+        self._report_end()
 
     def close(self) -> None:
         self.stop()
@@ -185,6 +189,11 @@ class Leasing(LeaseExtender):
         detail = "the worker closed its client before it settled the task"
         for lease in list(self.leases):
             self.abort(lease, AttemptEndedError("closed", detail), "nack", encode_fields(reason=detail))
+        self._report_end()
+
+    def _report_end(self) -> None:
+        if not self.ended.done():
+            self.ended.set_result(None)
 
     def give_back(self) -> None:
         """Releases what was leased ahead."""
