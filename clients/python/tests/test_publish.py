@@ -284,3 +284,16 @@ def test_the_payload_of_a_schedule_is_encoded_on_the_thread_of_its_caller(client
     client.set_schedule("encoded", topic=topic, pattern="0 3 29 2 *", payload=Model())
     client.delete_schedule("encoded")
     assert threads == [threading.current_thread()]
+
+
+@pytest.mark.parametrize("failure", [UnicodeDecodeError("utf-8", b"\xff", 0, 1, "invalid"), KeyError("name")])
+def test_a_payload_whose_serializer_fails_is_refused(client: Client, topic: str, failure: Exception) -> None:
+    class Model:
+        def model_dump(self, **_: object) -> None:
+            raise failure
+
+    refused: list[str] = []
+    tasks = [NewTask(topic, payload) for payload in (1, {"file": Model()}, 3)]
+    summary = client.publisher().publish_many(tasks, on_refused=lambda error, _: refused.append(str(error)))
+    assert summary == PublishSummary(published=2, refused=1)
+    assert refused[0].startswith(f"invalid-input: /payload/file: a value that raises {type(failure).__name__}")

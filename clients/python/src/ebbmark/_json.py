@@ -33,9 +33,9 @@ def encode(value: object, path: str) -> bytes:
     try:
         text = json.dumps(value, default=_plain, allow_nan=False, ensure_ascii=False, separators=(",", ":"))
         encoded = text.encode()
-    except (TypeError, ValueError, RecursionError) as error:
-        raise _first_issue(value, path, 0) or invalid(path, str(error), "a JSON value", '{"n": 1}') from None
-    if _LONG_NUMBER.search(text) and (issue := _first_issue(value, path, 0)):
+    except Exception as error:
+        raise _issue_at(value, path, 0) or invalid(path, str(error), "a JSON value", '{"n": 1}') from None
+    if _LONG_NUMBER.search(text) and (issue := _issue_at(value, path, 0)):
         raise issue
     return encoded
 
@@ -99,6 +99,15 @@ def _plain(value: object) -> object:
     raise TypeError(f"{type(value).__name__} has no JSON text")
 
 
+def _issue_at(value: object, path: str, depth: int) -> QueueError | None:
+    try:
+        return _first_issue(value, path, depth)
+    except Exception as error:
+        # A serializer is the program's code, and can fail in any way.
+        rule = f"a JSON value ({error!s:.200})"
+        return invalid(path, f"a value that raises {type(error).__name__}", rule, '{"n": 1}')
+
+
 def _first_issue(value: object, path: str, depth: int) -> QueueError | None:
     if value is None or isinstance(value, bool):
         return None
@@ -118,12 +127,12 @@ def _first_issue(value: object, path: str, depth: int) -> QueueError | None:
         for key, item in cast("Mapping[Any, object]", value).items():
             if key is not None and not isinstance(key, (str, int, float)):
                 return invalid(path, repr(key), "a key of a JSON object", '{"a,b": 1} in place of {("a", "b"): 1}')
-            if issue := _text_issue(str(key), path) or _first_issue(item, f"{path}/{key}", depth + 1):
+            if issue := _text_issue(str(key), path) or _issue_at(item, f"{path}/{key}", depth + 1):
                 return issue
         return None
     if isinstance(value, (list, tuple)):
         items = enumerate(cast("list[object]", value))
-        return next((issue for at, item in items if (issue := _first_issue(item, f"{path}/{at}", depth + 1))), None)
+        return next((issue for at, item in items if (issue := _issue_at(item, f"{path}/{at}", depth + 1))), None)
     try:
         return _first_issue(_plain(value), path, depth + 1)
     except TypeError:
