@@ -257,3 +257,16 @@ def test_calls_grow_again_after_a_proxy_has_refused_one(
         assert len(seen) == 3
         core.engine.start(publish_together()).result()
         assert len(seen) == 4
+
+
+@pytest.mark.parametrize(
+    ("status", "code"),
+    [(400, "invalid-input"), (414, "headers-too-large"), (429, "rate-limited"), (431, "headers-too-large")],
+)
+def test_the_page_of_a_proxy_can_be_a_refusal(server: Server, topic: str, status: int, code: str) -> None:
+    with (
+        http_proxy(server.port, blocks_once=("/v1/tasks",), page=(status, b"<html>")) as (address, _),
+        Client(f"http://{address}", retry_for=0) as client,
+        pytest.raises(QueueError, match=f"{code}: A proxy in front of .* status {status}"),
+    ):
+        client.publisher().publish(topic, 1)

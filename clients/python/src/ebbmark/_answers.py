@@ -9,8 +9,17 @@ from ._address import Address
 from ._errors import Issue, QueueError, ServerUnreachableError, queue_error
 from ._http_parser import Answer
 
-_PROXY_REFUSALS = {401: "unauthenticated", 403: "forbidden", 407: "unauthenticated", 413: "body-too-large"}
-"""A proxy would give these answers again. Any other one may pass, as the 404 of an ingress during a deployment does."""
+_PROXY_REFUSALS = {
+    400: "invalid-input",
+    401: "unauthenticated",
+    403: "forbidden",
+    407: "unauthenticated",
+    413: "body-too-large",
+    414: "headers-too-large",
+    429: "rate-limited",
+    431: "headers-too-large",
+}
+"""Any other status of a proxy counts as an outage, such as the 404 of an ingress during a deployment."""
 _WORKER_REFUSALS = {413: "body-too-large"}
 """One 403 of a firewall must neither end a worker, nor make dead letters of its finished tasks."""
 _FIELDS = {"/v1/tasks": "tasks", "/v1/leases": "tasks", "/v1/leases/settle": "ack", "/v1/leases/watch": "ended"}
