@@ -257,6 +257,33 @@ def _shut(one: socket.socket) -> None:
         one.shutdown(socket.SHUT_RDWR)
 
 
+FORK_IN_C = """
+def fork_in_c():
+    import ctypes, sys, threading
+    from ebbmark import _engine
+    holds, has_forked = threading.Event(), threading.Event()
+
+    def hold_lock():
+        with _engine.starting():
+            holds.set()
+            has_forked.wait()
+
+    # The engine must not be waiting for the global lock at the fork. The child's interpreter would hang.
+    interval = sys.getswitchinterval()
+    sys.setswitchinterval(1000)
+    _engine.current().submit(hold_lock)
+    holds.wait()
+    child = ctypes.PyDLL(None).fork()
+    sys.setswitchinterval(interval)
+    if child:
+        has_forked.set()
+    else:
+        ctypes.PyDLL(None).alarm(30)  # Ends a child that hangs.
+    return child
+"""
+"""Forks without the hooks of `os.register_at_fork`, as uWSGI does, while another thread holds the clients' lock."""
+
+
 class Program:
     """A Python program in a process of its own, which a test talks to by lines."""
 

@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support import PATIENCE, REPOSITORY, Server, eventually, programs_of
+from support import FORK_IN_C, PATIENCE, REPOSITORY, Server, eventually, programs_of, running
 
 from ebbmark import Client
 
@@ -160,6 +160,27 @@ def test_a_forked_process_publishes_on_the_connection_of_its_parent(server: Serv
         f"work.apply_async(['after'], queue='{topic}/parent')",
     )
     assert [len(server.tasks(f"{topic}/{name}")) for name in ("parent", "child")] == [2, 1]
+
+
+CONSUMES_AFTER_FORK = """
+import os, sys
+from kombu import Connection
+connection = Connection(sys.argv[1], transport="ebbmark.celery:Transport")
+queue = connection.SimpleQueue(sys.argv[2])
+queue.consumer.qos(prefetch_count=1)
+queue.put("parent")
+held = queue.get()
+queue.put("child")
+if fork_in_c() == 0:
+    print(queue.get().payload)
+    os._exit(0)
+print(os.wait()[1])
+"""
+
+
+def test_a_fork_without_hooks_consumes_on_the_connection_of_its_parent(server: Server, topic: str) -> None:
+    with running(FORK_IN_C + CONSUMES_AFTER_FORK, server.url, topic) as program:
+        assert [program.line(), program.line()] == ["child", "0"]
 
 
 def test_turns_and_delays(topic: str, monkeypatch: pytest.MonkeyPatch) -> None:

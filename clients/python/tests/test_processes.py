@@ -15,7 +15,7 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
-from support import PATIENCE, Proxy, Server, eventually, running, server_of_its_own
+from support import FORK_IN_C, PATIENCE, Proxy, Server, eventually, running, server_of_its_own
 
 from ebbmark import Client, EbbmarkError, NewTask
 
@@ -250,6 +250,31 @@ def test_a_fork_leaves_both_processes_with_a_client(client: Client, server: Serv
         assert program.end() == 0
     assert sorted(task["payload"] for task in server.tasks(topic)) == ["child", "parent", "parent again"]
     assert [task["attempt"] for task in server.tasks(topic) if task["state"] == "done"] == [1]
+
+
+FORKS_WITHOUT_HOOKS = """
+client.publisher().publish(topic, "parent")
+task = client.subscriber(topic).next_task()
+if fork_in_c() == 0:
+    if sys.argv[3] == "publishes":
+        try:
+            task.success("from the child")
+        except LeaseLostError:
+            client.publisher().publish(topic, "child")
+    sys.exit()
+print("child ended with", os.wait()[1])
+task.success("from the parent")
+"""
+
+
+@pytest.mark.parametrize("child", ["publishes", "only exits"])
+def test_a_fork_without_hooks_leaves_both_processes_with_a_client(server: Server, topic: str, child: str) -> None:
+    url = f"http://localhost:{server.port}"  # A name needs a thread that resolves it.
+    command = [sys.executable, "-c", START + FORK_IN_C + FORKS_WITHOUT_HOOKS, url, topic, child]
+    ended = subprocess.run(command, check=True, capture_output=True, text=True, timeout=PATIENCE)
+    assert (ended.stdout, ended.stderr) == ("child ended with 0\n", "")
+    results = {task["payload"]: task.get("result") for task in server.tasks(topic)}
+    assert results == {"parent": "from the parent", **({"child": None} if child == "publishes" else {})}
 
 
 DIES = """

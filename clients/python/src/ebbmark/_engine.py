@@ -3,6 +3,8 @@
 It has an event loop of its own. So the client extends leases on time even while a handler blocks the program's thread
 or its event loop. The thread starts with the first call, and no client is bound to it: after a fork the child has a
 new engine, and keeps none of its parent's connections and leases.
+
+A fork in C, such as that of uWSGI, runs no hooks of `os.register_at_fork`. So this module also compares process ids.
 """
 
 from __future__ import annotations
@@ -43,11 +45,21 @@ _SLICE_SECONDS = 0.2 if os.name == "nt" else None
 
 class _Loop(asyncio.SelectorEventLoop):
     async def getaddrinfo(self, host: Any, port: Any, **options: Any) -> Any:
+        """Uses no executor: after a fork without hooks, the child would wait at exit for its parent's threads."""
+        found: concurrent.futures.Future[Any] = concurrent.futures.Future()
+        found.set_running_or_notify_cancel()
+
+        def resolve() -> None:
+            try:
+                found.set_result(socket.getaddrinfo(host, port, **options))
+            except Exception as error:
+                found.set_exception(error)
+
         try:
-            return await super().getaddrinfo(host, port, **options)
+            threading.Thread(target=resolve, name="ebbmark-resolver", daemon=True).start()
         except RuntimeError:
-            # Python shuts down all executors when the main thread ends. Other threads and `atexit` still make calls.
-            return socket.getaddrinfo(host, port, **options)
+            resolve()  # Python may refuse new threads at exit. Other threads and `atexit` still make calls.
+        return await asyncio.wrap_future(found)
 
 
 class Engine:
@@ -55,8 +67,7 @@ class Engine:
         self._selector = selectors.DefaultSelector()
         self.loop = _Loop(self._selector)
         self.loop.set_exception_handler(_report)
-        self.is_of_parent = False
-        """Whether this engine belongs to the process that forked this one."""
+        self._pid: int | None = os.getpid()
         self.has_stopped = False
         self.at_exit: set[Callable[[], Coroutine[Any, Any, None]]] = set()
         self.suspects: list[Lease] = []
@@ -68,6 +79,11 @@ class Engine:
         self._thread = start_thread(self._run, "ebbmark")
         self._logs = LogQueue(self._thread)
         start_thread(self._logs.run, "ebbmark-log")
+
+    @property
+    def is_of_parent(self) -> bool:
+        """Whether this engine belongs to the process that forked this one."""
+        return self._pid != os.getpid()
 
     def submit(self, function: Callable[..., object], *arguments: Any) -> None:
         """Has the engine's thread call the function. Takes no lock, so a signal handler may call this."""
@@ -108,9 +124,15 @@ class Engine:
             self.start(asyncio.sleep(_POLL_SECONDS)).result()
 
     def leave_to_parent(self) -> None:
-        """In a child process: lets go of the parent's connections without a word to the server."""
-        self.is_of_parent = True
+        """Call this in a child process."""
+        self._pid = None  # A later descendant may get the parent's id.
         self._logs.detach()
+
+    def drop_connections(self) -> None:
+        """Lets go of the parent's connections without a word to the server.
+
+        Call this only right after the fork. Later, the child may have closed them, and reused their numbers.
+        """
         nothing = os.open(os.devnull, os.O_RDWR)
         try:
             # The numbers stay taken, so that objects of the parent's engine cannot close a file that the child opens.
@@ -189,12 +211,14 @@ def signal_safe(future: concurrent.futures.Future[T]) -> concurrent.futures.Futu
 
 def check_wait() -> None:
     """Raises an error if a wait for the engine would never end."""
+    notice_fork()
     if _engine is not None and not _engine.can_answer():
         raise ClientClosedError if _engine.has_stopped else EbbmarkError("cannot wait on the client's own thread")
 
 
 async def awaited(future: concurrent.futures.Future[T]) -> T:
     """The outcome of a future, for a caller with an event loop of its own."""
+    notice_fork()
     if _engine is not None and _engine.has_stopped:
         raise ClientClosedError
     try:
@@ -237,36 +261,61 @@ def _report(_: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
 
 
 _engine: Engine | None = None
-_starting = threading.RLock()
+_pid: int | None = os.getpid()
+"""The process that `_engine` belongs to."""
+_locks: dict[int, threading.RLock] = {}
+"""One for each process id, because a thread of the parent may have held its lock at the fork."""
 _of_parents: list[Engine] = []
 """Kept for ever: to delete one would close what it shares with the parent."""
+fork_callbacks: list[Callable[[], None]] = []
+"""`notice_fork` calls them once in each child process."""
 
 
 def starting() -> threading.RLock:
     """The lock under which this process makes its engine and its clients."""
-    return _starting
+    return _locks.setdefault(os.getpid(), threading.RLock())
 
 
 def current() -> Engine:
     """The engine of this process."""
     global _engine
+    notice_fork()
     if _engine is None:
-        with _starting:
+        with starting():
             if _engine is None:
                 _engine = Engine()
     return _engine
 
 
+def notice_fork() -> None:
+    """In a new child process, forgets the state of the parent. Call this before you use such state."""
+    global _engine, _pid
+    if _pid == os.getpid():
+        return
+    with starting():
+        if _pid == os.getpid():
+            return
+        if _engine is not None:
+            _engine.leave_to_parent()
+            _of_parents.append(_engine)
+            _engine = None
+        for callback in fork_callbacks:
+            callback()
+        _pid = os.getpid()
+
+
 def _after_fork() -> None:
-    global _engine, _starting
-    _starting = threading.RLock()
-    if _engine is not None:
-        _engine.leave_to_parent()
-        _of_parents.append(_engine)
-        _engine = None
+    global _pid
+    _pid = None  # In another namespace, the child may have the parent's id.
+    _locks.clear()
+    inherited = _engine
+    notice_fork()
+    if inherited is not None:
+        inherited.drop_connections()
 
 
 def _at_exit() -> None:
+    notice_fork()
     if _engine is not None:
         _engine.stop()
 

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, TypeAlias
 from kombu.transport import virtual
 
 from .._core import Core
-from .._engine import signal_safe, wait_for
+from .._engine import notice_fork, signal_safe, wait_for
 from .._errors import ClientClosedError, ClientDrainingError, EbbmarkError
 from .._failure import failure_fields
 from .._json import encode_fields
@@ -187,6 +187,7 @@ class Channel(virtual.Channel):  # type: ignore[misc]
 
     def take(self, is_waiting: bool = False) -> None:
         """Asks for as many messages as the consumers may have now."""
+        notice_fork()
         with self._changing:
             if self.closed or not self._active_queues or (self._consumes_results and not is_waiting):
                 return
@@ -291,6 +292,7 @@ class Channel(virtual.Channel):  # type: ignore[misc]
 
     def _stop_taking(self) -> None:
         """The next call takes messages for the consumers that there are then."""
+        notice_fork()
         with self._changing:
             leasing, self._leasing = self._leasing, None
             takers = list(self._takers)

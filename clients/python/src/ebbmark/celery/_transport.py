@@ -7,7 +7,6 @@ A queue is a topic, and a message is a task. Kombu's classes for brokers without
 
 from __future__ import annotations
 
-import os
 import queue
 from contextlib import ExitStack
 from typing import Any
@@ -17,7 +16,7 @@ from kombu.transport import virtual
 from kombu.utils.url import maybe_sanitize_url
 
 from .._client import Client
-from .._engine import wait_for
+from .._engine import fork_callbacks, notice_fork, wait_for
 from .._errors import ClientClosedError, EbbmarkError, QueueError, ServerUnreachableError
 from .._log import log
 from ._attempts import follow_attempts
@@ -41,6 +40,7 @@ class Transport(virtual.Transport):  # type: ignore[misc]
     channel_errors = (*virtual.Transport.channel_errors, QueueError)
 
     def __init__(self, client: Any, **arguments: Any) -> None:
+        notice_fork()  # Later, it would reset this transport too.
         super().__init__(client, **arguments)
         self.lease_time: float = client.transport_options.get("lease_time", 30.0)
         # Not `SimpleQueue`: its `get` waits for ever if a signal handler, such as Celery's, outlasts the timeout.
@@ -80,6 +80,7 @@ class Transport(virtual.Transport):  # type: ignore[misc]
             reader.wake()
 
     def close_connection(self, connection: Any) -> None:
+        notice_fork()
         self._leave_event_loop()
         super().close_connection(connection)
         try:
@@ -89,6 +90,7 @@ class Transport(virtual.Transport):  # type: ignore[misc]
             self.ebbmark.close()
 
     def drain_events(self, connection: Any, timeout: float | None = None) -> None:
+        notice_fork()
         with ExitStack() as stack:
             for channel in self.channels or ():
                 stack.enter_context(channel.receiving())
@@ -120,5 +122,4 @@ def _leave_leases_to_parent() -> None:
             channel.forget_leases()
 
 
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_leave_leases_to_parent)
+fork_callbacks.append(_leave_leases_to_parent)
