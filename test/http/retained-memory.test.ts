@@ -9,7 +9,7 @@ import type { ApiKey } from '../../src/core/api-key.ts';
 import { Accounts } from '../../src/http/overload/key-accounts.ts';
 import { KeyScheduler } from '../../src/http/overload/key-scheduler.ts';
 import { times } from '../support/times.ts';
-import { eventually, rawHead, sendRaw, serverForTest } from './support/server.ts';
+import { eventually, rawGet, rawHead, rawPost, sendRaw, serverForTest } from './support/server.ts';
 
 const MIB = 1024 * 1024;
 
@@ -77,6 +77,32 @@ it.each(['a lease', 'a refused body'])('keeps no parsed payload of %s while its 
     await eventually(() => responses.filter(({ writableEnded }) => writableEnded).length === sent);
   });
   raw.socket.destroy();
+  expect(growth).toBeLessThan(10 * MIB);
+});
+
+it('keeps no answer that it has replaced with a refusal', async () => {
+  const { server, queue, port } = await serverForTest({ budgets: { memoryBytes: 16 * MIB } });
+  const { id } = await queue.enqueue('t', { payload: 'x'.repeat(1_000_000) });
+  const responses: ServerResponse[] = [];
+  server.app.server.on('request', (_request, response) => responses.push(response));
+  const growth = await growthBy(4, async () => {
+    const reads = rawGet(`/v1/topics/t/tasks/${id}`).repeat(12);
+    const raw = await sendRaw(port, rawPost('/v1/leases', '{"topics":["none"],"waitMs":60000}') + reads);
+    onTestFinished(() => void raw.socket.destroy());
+    const isOwn = ({ req, writableEnded }: ServerResponse) =>
+      req.socket.remotePort === raw.socket.localPort && writableEnded;
+    await eventually(() => responses.filter(isOwn).length === 12);
+  });
+  expect(growth).toBeLessThan(10 * MIB);
+});
+
+it('keeps no body that its schema has refused', async () => {
+  const server = await serverForTest();
+  const paths = ['/v1/tasks', '/v1/leases', '/v1/leases/settle', '/v1/leases/watch'];
+  const growth = await growthBy(paths.length, async (index) => {
+    const body = { unknown: 'x'.repeat(index < paths.length ? 5 * MIB : 1) };
+    expect((await server.post(paths[index % paths.length]!, body)).status).toBe(400);
+  });
   expect(growth).toBeLessThan(10 * MIB);
 });
 

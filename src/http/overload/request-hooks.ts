@@ -104,8 +104,8 @@ export function admitRequests(app: App, context: RouteContext, maxBodyBytes: num
     const bytes = isWhole ? Buffer.byteLength(payload) : 0;
     answers.begins(reply.raw, isWhole ? bytes : Number(reply.getHeader('content-length') ?? 0));
     waits.whenOver(reply.raw, () => answers.ended(reply.raw));
-    // Destroys a streamed answer at the end, to close its file. Node skips that for a queued pipelined response.
-    if (payload instanceof Readable) waits.whenOver(reply.raw, () => payload.destroy());
+    // No closure in this hook may use `payload`. The closure above would then keep it alive, even after a refusal (Q10).
+    if (payload instanceof Readable) destroyWhenOver(waits, reply, payload);
     // `admission` is undefined if the request failed before the `onRequest` hook above.
     const isLarge = admission?.isOutOfProportion(bytes);
     const isRepeatable = isRefusable(request, reply) || (isLarge && reply.statusCode >= 400);
@@ -123,6 +123,11 @@ export function admitRequests(app: App, context: RouteContext, maxBodyBytes: num
     reply.code(problem.status).headers(problemHeaders(problem.code));
     done(null, refusal);
   });
+}
+
+/** Destroys a streamed answer at the end, to close its file. Node skips that for a queued pipelined response. */
+function destroyWhenOver(waits: RouteContext['waits'], reply: FastifyReply, stream: Readable): void {
+  waits.whenOver(reply.raw, () => stream.destroy());
 }
 
 /**

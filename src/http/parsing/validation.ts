@@ -45,7 +45,10 @@ export function validatorCompiler(named: readonly Schema[]): FastifySchemaCompil
         list ??= all.compile(schema);
         if (!list(data)) errors = list.errors as ErrorObject[];
       }
-      return { error: refusal(PART_NAMES[httpPart ?? 'body'] ?? 'body', issuesOf(errors)) };
+      const error = refusal(PART_NAMES[httpPart ?? 'body'] ?? 'body', issuesOf(errors));
+      // Each validator keeps its last errors, and they refer to the input, which can have megabytes (Q10).
+      for (const kept of [...check.errors!, ...errors]) kept.data = undefined;
+      return { error };
     };
   };
 }
