@@ -36,6 +36,24 @@ describe('weight', () => {
     expect(Object.fromEntries(counts)).toEqual({ a: 10, b: 30, c: 20 });
   });
 
+  test.for([
+    [[1, 1], 3],
+    [[1, 2], 5],
+    [[1, 3], 7],
+    [[1, 3], 10],
+    [[5, 2, 1], 3],
+    [[1, 1, 1, 1, 1, 1], 10],
+    [[1, 1, 1], 20],
+  ] as const)('holds if a round does not divide the lease: %j', async ([weights, max], { queue }) => {
+    const round = weights.reduce((sum: number, weight) => sum + weight, 0);
+    for (const [index, weight] of weights.entries()) {
+      await queue.configure(`t${index}`, { weight });
+      await queue.enqueue(`t${index}`, tasksOf(300));
+    }
+    const counts = countsOf(await drawn(queue, 4 * round, max), ({ topic }) => topic);
+    expect([...counts.values()]).toEqual(weights.map((weight) => 4 * max * weight));
+  });
+
   test('of an empty topic delays no other topic', async ({ queue }) => {
     await queue.configure('heavy', { weight: 1_000 });
     await queue.enqueue('heavy', tasksOf(2));
@@ -61,6 +79,17 @@ describe('tierShare', () => {
     expect(Math.abs(counts.get(5)! - counts.get(0)!)).toBeLessThanOrEqual(1);
   });
 
+  test.for([10, 50])('of %d percent holds beside a worker for urgent tasks', async (tierShare, { queue }) => {
+    await queue.configure('t', { tierShare });
+    for (const priority of [9, 0]) await queue.enqueue('t', tasksOf(200, { priority }));
+    let low = 0;
+    for (let pair = 0; pair < 100; pair++) {
+      low += Number((await queue.lease())[0]!.priority === 0);
+      await queue.lease({ priorities: [9] });
+    }
+    expect(Math.abs(low - tierShare)).toBeLessThanOrEqual(2);
+  });
+
   test('is off by default', async ({ queue }) => {
     for (const priority of [9, 0]) await queue.enqueue('t', tasksOf(50, { priority }));
     expect(new Set((await drawn(queue, 50)).map(({ priority }) => priority))).toEqual(new Set([9]));
@@ -73,5 +102,21 @@ describe('tierShare', () => {
       const [task] = await queue.lease({ priorities: [9, 5] });
       expect([9, 5]).toContain(task!.priority);
     }
+  });
+});
+
+describe('buckets', () => {
+  test('serve the tasks from before the setting first', async ({ queue }) => {
+    await queue.enqueue('t', { payload: 'old' });
+    await queue.configure('t', { buckets: 4 });
+    await queue.enqueue('t', tasksOf(8));
+    expect(await queue.lease()).toMatchObject([{ payload: 'old' }]);
+  });
+
+  test('take turns in a lease by priority too', async ({ queue }) => {
+    await queue.configure('t', { buckets: 4 });
+    await queue.enqueue('t', tasksOf(40));
+    for (const payload of [0, 1, 2, 3, 4])
+      expect(await queue.lease({ order: 'priority' })).toMatchObject([{ payload }]);
   });
 });

@@ -222,7 +222,8 @@ function takeByTier(engine: Engine, call: Call, width: number): boolean {
     for (const topic of topics) {
       const share = shareOf(engine, call, topic);
       const { count } = share;
-      take(engine, call, share, topic.settings.ordered ? share.logs : logsFrom(share, tier), request.max);
+      const ignoresPriorities = topic.settings.ordered || topic.settings.buckets !== null;
+      take(engine, call, share, ignoresPriorities ? share.logs : logsFrom(share, tier), request.max);
       if (share.count > count) feeder.countTurns(selection, topic, 1);
       if (isFull(call)) break;
     }
@@ -244,29 +245,53 @@ const logsFrom = ({ logs }: Share, lowest: number): readonly Log[] =>
   logs.filter(({ tier }) => tier >= lowest).sort((a, b) => b.tier - a.tier);
 
 /**
- * Leases tasks for `order: 'fair'`, by weighted round robin. The first round caps each topic, so that one topic cannot
- * crowd out the others.
+ * Leases tasks for `order: 'fair'`, by weighted round robin. A turn of a large call has several tasks.
  * @param width the maximum number of ready topics to try
  * @returns whether more topics may be ready
  */
 function takeInRounds(engine: Engine, call: Call, width: number): boolean {
   const { request } = call;
-  const { feeder } = engine;
+  const { feeder, scheduler, state } = engine;
   const topics = feeder.first(request, width);
   if (topics.length === 0) return false;
   const shares = topics.map((topic) => shareOf(engine, call, topic));
-  const weight = topics.reduce((sum, { settings }) => sum + settings.weight, 0);
-  const tasksPerTurn = Math.max(1, Math.floor(request.max / KNOBS.topicsPerLease), Math.floor(request.max / weight));
-  for (let limit = tasksPerTurn; !isFull(call); limit = request.max) {
-    const before = call.tasks.length;
-    for (const share of shares) take(engine, call, share, share.logs, limit * share.topic.settings.weight);
-    if (loadOrEnd(call) || call.tasks.length === before) break;
+  const tasksPerTurn = Math.max(1, Math.floor(request.max / Math.min(KNOBS.topicsPerLease, weightOf(shares))));
+  const takeTurns = (share: Share, turns: number): Served => {
+    const { count } = share;
+    take(engine, call, share, share.logs, turns * tasksPerTurn);
+    const taken = (share.count - count) / tasksPerTurn;
+    return { share, turns: Math.ceil(taken), mayHaveMore: taken === turns };
+  };
+  const firstRound = shares.map((share) =>
+    takeTurns(share, Math.max(1, share.topic.settings.weight - share.topic.turnsTaken)),
+  );
+  let lastRound = firstRound;
+  while (!loadOrEnd(call) && !isFull(call)) {
+    const left = lastRound.flatMap(({ share, mayHaveMore }) => (mayHaveMore ? share : []));
+    if (left.length === 0) break;
+    // Takes all whole rounds at once, so that a topic whose rows are not cached needs only one more read.
+    const rounds = Math.max(1, Math.floor((request.max - call.tasks.length) / (tasksPerTurn * weightOf(left))));
+    lastRound = left.map((share) => takeTurns(share, rounds * share.topic.settings.weight));
   }
   for (const { topic, count } of shares)
     if (count > 0) feeder.countTurns(request, topic, Math.ceil(count / tasksPerTurn));
+  // The next call goes on where the last round has ended. Otherwise the same topics would get its tasks in each call.
+  for (const { share, turns } of lastRound === firstRound ? [] : lastRound)
+    if (turns > 0 && !share.topic.isParked)
+      scheduler.readyTopics.countTurns(share.topic, request.tiers, turns, state.undo);
   chargeCleaning(engine, call, request);
   return topics.length === width;
 }
+
+/** The turns that one topic has used in a round. */
+interface Served {
+  readonly share: Share;
+  readonly turns: number;
+  readonly mayHaveMore: boolean;
+}
+
+const weightOf = (shares: readonly Share[]): number =>
+  shares.reduce((sum, { topic }) => sum + topic.settings.weight, 0);
 
 /** How many tasks one call may take from a topic now. */
 export function allowedIn({ env }: Engine, topic: Topic, { maxPerTopic }: CheckedLease): number {
@@ -451,6 +476,12 @@ function leaseTask({ state }: Engine, call: Call, log: Log, row: TaskRow): void 
 }
 
 /**
+ * Picks the calls for `tierShare`. The fractions of its multiples spread evenly, also if one takes only each n-th. With
+ * a fixed period, the share could always fall on a worker that asks only for urgent tasks.
+ */
+const GOLDEN_RATIO = (1 + Math.sqrt(5)) / 2;
+
+/**
  * Sorts a topic's logs for one call, the highest tier first. With `buckets`, the first tier rotates. With `tierShare`,
  * that percentage of the calls starts with the least recently served tier. An ordered topic uses `byOrder`.
  */
@@ -460,11 +491,11 @@ export function logsInOrder(topic: Topic, tiers: ReadonlySet<number> | null): re
   const { buckets, tierShare } = topic.settings;
   if (buckets !== null) {
     const first = topic.leaseCalls % buckets;
-    // A log with `tier >= buckets` holds tasks from before `buckets` got its current value. Such logs come last.
-    const rank = ({ tier }: Log): number =>
-      tier < buckets ? (tier - first + buckets) % buckets : TIERS - tier + buckets;
+    // A log with `tier >= buckets` holds tasks from before `buckets` got its current value. Such logs come first,
+    // or a busy topic would never get to them.
+    const rank = ({ tier }: Log): number => (tier < buckets ? (tier - first + buckets) % buckets : -tier);
     return logs.sort((a, b) => rank(a) - rank(b));
   }
-  if (tierShare === null || ((topic.leaseCalls * tierShare) % 100) + tierShare < 100) return logs;
+  if (tierShare === null || (((topic.leaseCalls + 1) * GOLDEN_RATIO) % 1) * 100 >= tierShare) return logs;
   return logs.sort((a, b) => a.lastLeaseCall - b.lastLeaseCall || b.tier - a.tier);
 }
