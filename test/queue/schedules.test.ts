@@ -15,6 +15,15 @@ const iso = (at: number): string => new Date(at).toISOString();
 const at = (text: string): number => Date.parse(text);
 const firedFor = (queue: Queue, topic = 't') => firedForIn(queue, topic);
 
+test('a schedule can be paused after new bands have made its priority invalid', async ({ queue }) => {
+  const input = { ...EVERY_SECOND, priority: 0 };
+  await queue.setSchedule('s', input);
+  await queue.configure('t', { bands: [1, 101] });
+  expect(await queue.setSchedule('s', { ...input, paused: true })).toMatchObject({ paused: true, priority: 0 });
+  for (const change of [{ paused: false }, { paused: true, priority: -1 }])
+    await expect(queue.setSchedule('s', { ...input, ...change })).rejects.toMatchObject({ code: 'invalid-input' });
+});
+
 test('a list by prefix has exactly the schedules that begin with it, page by page', async ({ queue }) => {
   for (const name of ['a', 'b', 'b/1', 'b/2', 'c']) await queue.setSchedule(name, EVERY_SECOND);
   const list = async (request: Parameters<Queue['schedules']>[0]) =>

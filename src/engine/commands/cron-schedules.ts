@@ -63,8 +63,12 @@ export async function setSchedule(
   checkScheduleName(name);
   const topic = checkTopic(input.topic);
   const settings = await settingsOf(engine, topic);
+  // A pause accepts the stored priority, also if the topic's `bands` have changed and no longer allow it.
+  const hasStoredPriority = (): boolean => state.get('schedule', { name })?.priority === input.priority;
+  const isPause = input.paused === true && input.priority !== undefined && (await engine.execute(hasStoredPriority));
   await engine.topicScan.checkedPause(topic);
-  const given = checkSchedule(name, input, settings, env.now(), engine.maxPayloadBytes);
+  const allowed = isPause ? { ...settings, bands: [input.priority!] } : settings;
+  const given = checkSchedule(name, input, allowed, env.now(), engine.maxPayloadBytes);
   // Computes and caches the next firings here, where the CPU time is charged to the caller's API key. That can take
   // many milliseconds for a pattern that rarely fires. `infoOf` below reuses the result.
   nextFirings(given, env.now());
