@@ -223,8 +223,8 @@ describe('a store with a size limit', () => {
   test('a schedule catches up on the times at which the store was full', async () => {
     const { queue, env } = await testQueue({ maxBytes: 2 ** 20 });
     await queue.configure('t', { retentionMs: 300_000 });
-    await queue.enqueue('t', { payload: 'x'.repeat(1_000_000) });
     await queue.setSchedule('s', { topic: 'ticks', pattern: '* * * * *', payload: 'tick', catchUpMs: 3_600_000 });
+    await queue.enqueue('t', { payload: 'x'.repeat(1_000_000) });
     await env.advance(120_000);
     expect(await queue.schedule('s')).toMatchObject({ fired: 0, refusal: expect.stringContaining('is full') });
     await ackAll(queue, await queue.lease());

@@ -116,8 +116,8 @@ async function cancelAllPurged(engine: Engine, name: string): Promise<void> {
   for (const log of [...logs])
     await (log.tier === DELAYED_TIER ? cancelDelayed(engine, log) : cancelReady(engine, log));
   await engine.execute(() => {
-    checkRollback();
     const topic = state.topic(name);
+    if (topic.logs.some((log) => log.purgedReady + log.purgedDelayed > 0)) checkRollback();
     if (topic.era === era && topic.row?.purging === 1) changeTopic(state, topic, topic.own, { purging: 0 });
   });
 }
