@@ -14,10 +14,13 @@ export class FileGuard {
   readonly #file: OpenFile;
   readonly #path: string;
   readonly #log: GuardLog | undefined;
+  readonly #beforeCheckpoint: () => void;
   #timer: NodeJS.Timeout | undefined;
   #wasInPlace = true;
 
-  constructor(file: OpenFile, path: string, log: GuardLog | undefined) {
+  /** @param beforeCheckpoint runs before the guard writes to the store file. It must end transactions and snapshots */
+  constructor(file: OpenFile, path: string, log: GuardLog | undefined, beforeCheckpoint: () => void) {
+    this.#beforeCheckpoint = beforeCheckpoint;
     this.#file = file;
     this.#path = path;
     this.#log = log;
@@ -26,12 +29,15 @@ export class FileGuard {
   /** Starts the periodic check. @param onWalLost runs at each check that finds the file, but not its WAL */
   start(onWalLost: () => void): void {
     this.#timer = setInterval(() => {
-      if (this.#check() === null && !this.#file.isWalInPlace()) onWalLost();
+      if (this.#check() !== null) this.#leavePath();
+      else if (!this.#file.isWalInPlace()) onWalLost();
     }, CHECK_MS).unref();
   }
 
+  /** Call it before the file is closed. */
   stop(): void {
     clearInterval(this.#timer);
+    if (this.#check() !== null) this.#leavePath();
   }
 
   /** Checks that the file is still at its path. @throws StoreUnavailableError */
@@ -40,12 +46,27 @@ export class FileGuard {
     if (error !== null) throw error;
   }
 
-  /** Begins a new WAL if the old one is lost. @param before runs before the renewal, which writes to the store file */
-  renewLostWal(before: () => void): void {
+  /** Begins a new WAL if the old one is lost. */
+  renewLostWal(): void {
     if (this.#file.isWalInPlace()) return;
-    before();
+    this.#beforeCheckpoint();
     this.#file.renewWal();
     this.#log?.error({ path: this.#path }, 'replaced the log (-wal) of the store, which was deleted or moved');
+  }
+
+  /**
+   * Copies the WAL's commits into a moved file, and keeps the WAL away from its replacement. SQLite does neither. The
+   * WAL is not emptied: if the file was deleted, a copy of it may still need those commits.
+   */
+  #leavePath(): void {
+    try {
+      const wal = this.#file.setWalAside();
+      if (wal !== null) this.#log?.error({ wal }, 'renamed the log (-wal) of the store, because its file was replaced');
+      this.#beforeCheckpoint();
+      this.#file.db.pragma('wal_checkpoint(FULL)');
+    } catch (err) {
+      this.#log?.error({ err }, 'failed to complete the moved store file; keep its log (-wal)');
+    }
   }
 
   /**

@@ -14,6 +14,7 @@ import {
   fstatSync,
   readdirSync,
   realpathSync,
+  renameSync,
   rmSync,
   statSync,
 } from 'node:fs';
@@ -43,6 +44,11 @@ export interface OpenFile {
   isWalInPlace(): boolean;
   /** Copies the commits of a deleted WAL into the file, through SQLite's open descriptor. Then it begins a new WAL. */
   renewWal(): void;
+  /**
+   * Renames the WAL if another file has taken the store's path. SQLite would apply the WAL to that file, and damage it.
+   * @returns the WAL's new path. Null: nothing was renamed
+   */
+  setWalAside(): string | null;
   /** Closes the connection, and unlocks the file. */
   close(): void;
 }
@@ -70,6 +76,7 @@ export function openFile(path: string, mayCreate = true): OpenFile {
       isInPlace: () => true,
       isWalInPlace: () => true,
       renewWal: () => {},
+      setWalAside: () => null,
       close: () => void db.close(),
     };
   }
@@ -95,6 +102,12 @@ export function openFile(path: string, mayCreate = true): OpenFile {
       db.pragma('journal_mode = DELETE');
       configure(db);
       wal = inodeOf(`${file}-wal`);
+    },
+    setWalAside: () => {
+      const atPath = inodeOf(file);
+      if (atPath === null || atPath === identity || wal === null || inodeOf(`${file}-wal`) !== wal) return null;
+      renameSync(`${file}-wal`, `${file}-wal.orphaned`);
+      return `${file}-wal.orphaned`;
     },
     close: () => {
       db.close();

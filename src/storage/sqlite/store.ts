@@ -126,7 +126,10 @@ export class SqliteStore implements AuditableStore, Writes {
     this.#path = path;
     this.#maxBytes = maxBytes ?? Number.POSITIVE_INFINITY;
     this.#log = log;
-    this.#guard = new FileGuard(file, path, log);
+    this.#guard = new FileGuard(file, path, log, () => {
+      this.#rollBack();
+      this.#snapshots?.cancel(`${path}: the backup was cancelled, because the file or its log (-wal) is gone`);
+    });
     const tables = Object.keys(TABLES).map((table) => [table, new TableRows(db, table as Table)]);
     this.#tables = Object.fromEntries(tables) as AllRows;
     try {
@@ -188,10 +191,7 @@ export class SqliteStore implements AuditableStore, Writes {
   /** Ensures that the file and its WAL are in place, so that a restart will find the next write. */
   #prepareWrite(): void {
     this.#guard.assertInPlace();
-    this.#guard.renewLostWal(() => {
-      this.#rollBack();
-      this.#snapshots?.cancel(`${this.#path}: the backup was cancelled, because the log (-wal) was deleted`);
-    });
+    this.#guard.renewLostWal();
     this.#commitReplay();
   }
 

@@ -42,6 +42,19 @@ it('refuses changes, is not ready and says so, until the same file is back', asy
   expect((await queue.lease({ max: 10 })).length).toBe(2);
 });
 
+it('leaves a moved file complete, and the file that has replaced it unchanged', async () => {
+  const [path, other] = [tempFile(), tempFile()];
+  const backup = opened(other);
+  await fill(backup, 0, 1);
+  await backup.close();
+  const store = opened(path);
+  await fill(store, 0, 3);
+  renameSync(path, `${path}.aside`);
+  copyFileSync(other, path);
+  await store.close();
+  expect([await idsOf(opened(`${path}.aside`)), await idsOf(opened(path))]).toEqual([[0, 1, 2], [0]]);
+});
+
 it('replaces a deleted log, so that a crash loses no commit', async () => {
   const path = tempFile();
   const store = opened(path);
