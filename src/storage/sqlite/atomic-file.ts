@@ -6,12 +6,10 @@ import { createHash, randomBytes } from 'node:crypto';
 import { closeSync, existsSync, fsyncSync, linkSync, openSync, renameSync, rmSync, statSync } from 'node:fs';
 import { type FileHandle, open } from 'node:fs/promises';
 import { basename, dirname, join, resolve } from 'node:path';
-import Database from 'better-sqlite3';
 import type { Snapshot } from '../store.ts';
 import { FileUnavailableError, StoreUnavailableError } from '../store.ts';
 import type { CopyOptions, SavedCopy } from './backup-types.ts';
-import { storeError } from './driver-errors.ts';
-import { checkContents, checkHeader, damaged } from './inspect.ts';
+import { checkCopyInThread } from './check-copy.ts';
 import { checkDirectory, checkFileName } from './open-file.ts';
 
 /** A temporary name for a file that will become `path`. */
@@ -29,7 +27,7 @@ export async function saveSnapshot(snapshot: Snapshot, target: string, options: 
   try {
     assertWritable(path, options.overwrite);
     const sha256 = await writePieces(snapshot, partial, options.progress);
-    checkCopy(partial, `the copy for ${path}`);
+    await checkCopyInThread(partial, `the copy for ${path}`);
     rename(partial, path, options.overwrite);
     return { path, bytes: snapshot.bytes, sha256 };
   } finally {
@@ -129,28 +127,5 @@ export function sync(path: string): void {
     fsyncSync(descriptor);
   } finally {
     closeSync(descriptor);
-  }
-}
-
-/**
- * Checks every page of a file that no process has open.
- * @param name the name of the file in errors
- * @throws StoreDamagedError
- */
-export function checkCopy(file: string, name: string): void {
-  if (checkHeader(file, name)) throw damaged(name, 'it is empty');
-  try {
-    const db = new Database(file);
-    try {
-      db.pragma('locking_mode = EXCLUSIVE');
-      checkContents(db, name);
-      const faults = db.pragma('integrity_check(3)') as { readonly integrity_check: string }[];
-      const said = faults.map((fault) => fault.integrity_check).join('; ');
-      if (said !== 'ok') throw damaged(name, said);
-    } finally {
-      db.close();
-    }
-  } catch (error) {
-    throw storeError(error, name);
   }
 }

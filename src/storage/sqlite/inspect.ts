@@ -85,8 +85,8 @@ function readHeader(file: string): { readonly header: Buffer; readonly size: num
   }
 }
 
-/** Checks the content of a file, without changing it. @throws StoreDamagedError */
-export function checkContents(db: Database, file: string): void {
+/** Checks that a file has all tables and columns, and that each table is readable. @throws StoreDamagedError */
+export function checkTables(db: Database, file: string): void {
   checkSchemaNumber(Number(db.pragma('user_version', { simple: true })), file);
   const columnsOf = db.prepare<[string], string>('SELECT name FROM pragma_table_info(?)').pluck();
   for (const { name, columns } of SQL_TABLES) {
@@ -96,6 +96,11 @@ export function checkContents(db: Database, file: string): void {
     if (missing !== undefined) throw otherFormat(file, `it lacks ${name}.${missing[0]}`);
     db.prepare(`SELECT * FROM ${name} LIMIT 1`).get();
   }
+}
+
+/** Checks the content of a file, without changing it. @throws StoreDamagedError */
+export function checkContents(db: Database, file: string): void {
+  checkTables(db, file);
   const size = Number(db.pragma('page_count', { simple: true })) * Number(db.pragma('page_size', { simple: true }));
   if (size > FULL_CHECK_BYTES) return;
   const [first] = db.pragma('quick_check(1)') as { quick_check: string }[];

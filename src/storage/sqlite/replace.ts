@@ -7,12 +7,23 @@
  * 3. Rename the new file to the path. A restore first links the old file to a second name.
  * 4. Unlock the old file.
  */
-import { chmodSync, existsSync, linkSync, realpathSync, renameSync, rmSync, statSync } from 'node:fs';
+import {
+  chmodSync,
+  chownSync,
+  existsSync,
+  linkSync,
+  realpathSync,
+  renameSync,
+  rmSync,
+  statSync,
+  writeFileSync,
+} from 'node:fs';
 import { dirname, resolve } from 'node:path';
 import Database from 'better-sqlite3';
 import { StoreDamagedError, StoreMissingError, StoreUnavailableError } from '../store.ts';
-import { checkCopy, copyFile, partialOf, rename, sync } from './atomic-file.ts';
+import { copyFile, partialOf, rename, sync } from './atomic-file.ts';
 import type { Compaction, CopyOptions, StagedStore } from './backup-types.ts';
+import { checkCopy } from './check-copy.ts';
 import { inUse, isBusy, storeError } from './driver-errors.ts';
 import { BUSY_MS, checkFileName, hasWal, openFile } from './open-file.ts';
 
@@ -138,8 +149,13 @@ export function compactSqliteStore(target: string): Compaction {
     const bytes = (of: Database.Database): number =>
       Number(of.pragma('page_count', { simple: true })) * Number(of.pragma('page_size', { simple: true }));
     const before = bytes(db);
+    const { mode, uid, gid } = statSync(path);
+    // Creates the copy for this user only, because it holds all payloads. `VACUUM INTO` accepts an empty file.
+    writeFileSync(partial, '', { flag: 'wx', mode: 0o600 });
     db.prepare('VACUUM INTO ?').run(partial);
-    chmodSync(partial, statSync(path).mode);
+    // If root runs the compaction, the server's user must still own the store.
+    if (process.getuid?.() === 0) chownSync(partial, uid, gid);
+    chmodSync(partial, mode);
     sync(partial);
     checkCopy(partial, partial);
     const made = new Database(partial, { readonly: true });

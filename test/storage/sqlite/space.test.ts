@@ -1,4 +1,4 @@
-import { chmodSync, statSync } from 'node:fs';
+import { chmodSync, chownSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, it, onTestFinished, vi } from 'vitest';
 import { BulkDeletes } from '../../../src/storage/sqlite/bulk-deletes.ts';
@@ -110,7 +110,10 @@ it('is given back at once by a compaction', async () => {
   await store.close();
 
   chmodSync(path, 0o640);
+  if (process.getuid?.() === 0) chownSync(path, 1234, 1234);
+  const { uid, gid } = statSync(path);
   const { before, after } = compactSqliteStore(path);
+  expect(statSync(path)).toMatchObject({ uid, gid });
   expect(statSync(path).mode & 0o777).toBe(0o640);
   expect(before).toBe(bytes);
   expect(after).toBeLessThan(MIB);
