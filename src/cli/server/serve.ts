@@ -1,6 +1,7 @@
 import { once } from 'node:events';
 import { existsSync } from 'node:fs';
 import { createServer as createSocketServer } from 'node:net';
+import { constants } from 'node:os';
 import { resolve } from 'node:path';
 import closeWithGrace from 'close-with-grace';
 import { systemEnvironment } from '../../api/environment.ts';
@@ -66,6 +67,7 @@ export async function serve(flags: Flags, env: Environment): Promise<void> {
     log.warn(fields, message);
   }
 
+  const removeSignalHandlers = exitOnSignalsAsInit();
   const { host, port } = settings.listen;
   // Checks the port before opening the store, so that a failed start leaves no new file behind.
   await mustBeFree(host, port).catch((error: unknown) => {
@@ -164,6 +166,7 @@ export async function serve(flags: Flags, env: Environment): Promise<void> {
   });
 
   if (certificates.own !== null) process.on('SIGHUP', () => certificates.renew(server, log));
+  removeSignalHandlers();
   closeWithGrace(
     {
       delay: STOP_MS,
@@ -186,6 +189,20 @@ export async function serve(flags: Flags, env: Environment): Promise<void> {
   const facts = { version: VERSION, url, store: queue.status().store, pid: process.pid };
   const status = statusListen === 'main' ? `${url}/status` : statusUrl;
   if (!greet(greeting({ ...facts, status, needsKeys: asksForKeys }))) log.info(facts, 'listening');
+}
+
+/**
+ * Lets SIGTERM and SIGINT end a server that is still starting. Process 1 of a container would ignore them, because the
+ * kernel gives it no default actions.
+ * @returns a function that removes the handlers
+ */
+function exitOnSignalsAsInit(): () => void {
+  const signals = process.pid === 1 ? (['SIGTERM', 'SIGINT'] as const) : [];
+  const exit = (signal: NodeJS.Signals): never => process.exit(128 + constants.signals[signal]);
+  for (const signal of signals) process.on(signal, exit);
+  return () => {
+    for (const signal of signals) process.off(signal, exit);
+  };
 }
 
 /** Warns about memory settings that conflict with the machine, or with each other. */
