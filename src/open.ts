@@ -94,8 +94,13 @@ const OPEN_FIELDS: ReadonlySet<string> = new Set<keyof OpenOptions>([
  */
 export async function openQueue(options: OpenOptions): Promise<Queue> {
   const queue = await openLocalQueue(options);
-  // Peers call this process.
-  if ('listen' in queue) await (queue as unknown as ClusterQueue).listen(...hostAndPort(options.peerAddress));
+  try {
+    // Peers call this process.
+    if ('listen' in queue) await (queue as unknown as ClusterQueue).listen(...hostAndPort(options.peerAddress));
+  } catch (error) {
+    await queue.stop();
+    throw error;
+  }
   return queue;
 }
 
