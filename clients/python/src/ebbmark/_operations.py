@@ -314,13 +314,15 @@ class Operations(ABC):
         rate: Workers get `tasks` in `per` on average, and up to `burst` at once after a pause. None: no limit.
         blocked_until: Workers get no tasks before this time. None: not blocked.
         retention: How long the queue keeps a settled task and its result; at least five minutes. A shorter value also
-            applies to tasks that are settled already, and a longer one does not.
+            applies to tasks that are settled already, unless an unsettled task comes before them. A longer one does
+            not.
         dead_retention: How long the queue keeps a dead letter. A change applies only to later dead letters.
         dedup_window: How long a message id stays taken after its task is settled. None: for ever. A longer time may not
             apply to tasks that are settled already.
         bands: Allows priorities outside 0–9. Each number is the lowest priority of a band, in ascending order. Tasks of
             one band are equally urgent. None: priorities 0–9.
-        buckets: Ignores priorities, and spreads the tasks over this many logs, which are leased round robin. None: off.
+        buckets: Ignores priorities, and spreads the tasks over this many logs, which are leased round robin. A lease
+            that selects by priority sees them as the priorities from 0 up. None: off.
         ordered: Whether a task is leased only when all tasks before it are settled. Ignores priorities. A failed task
             keeps its place, and the topic waits for its next attempt.
         stop_at_dead: Whether a dead letter stops an `ordered` topic until you redrive or cancel it.
@@ -331,7 +333,7 @@ class Operations(ABC):
         max_waiting: How many ready and delayed tasks the topic can hold. It refuses further tasks with `topic-full`,
             but never a retry. None: no quota.
         max_waiting_bytes: How many bytes of ready and delayed tasks the topic can hold. A task counts its payload,
-            metadata and message id, and 120 bytes more. None: no quota.
+            metadata, message id and earlier attempts, and 120 bytes more. None: no quota.
         paused: Whether workers get no tasks.
         unset: Settings that the topic takes from its prefix again, or from the defaults.
         if_own: A precondition, in the form of a change. Fails with `settings-conflict`, unless the topic itself sets

@@ -161,7 +161,7 @@ class TopicSettings(Model):
     """Workers get no tasks before this time. None: not blocked."""
     retention: timedelta
     """How long the queue keeps a settled task and its result; at least five minutes. A shorter value also applies to
-    tasks that are settled already, and a longer one does not.
+    tasks that are settled already, unless an unsettled task comes before them. A longer one does not.
     """
     dead_retention: timedelta
     """How long the queue keeps a dead letter. A change applies only to later dead letters."""
@@ -174,7 +174,9 @@ class TopicSettings(Model):
     band are equally urgent. None: priorities 0–9.
     """
     buckets: int | None
-    """Ignores priorities, and spreads the tasks over this many logs, which are leased round robin. None: off."""
+    """Ignores priorities, and spreads the tasks over this many logs, which are leased round robin. A lease that selects
+    by priority sees them as the priorities from 0 up. None: off.
+    """
     ordered: bool
     """Whether a task is leased only when all tasks before it are settled. Ignores priorities. A failed task keeps its
     place, and the topic waits for its next attempt.
@@ -194,8 +196,8 @@ class TopicSettings(Model):
     retry. None: no quota.
     """
     max_waiting_bytes: int | None
-    """How many bytes of ready and delayed tasks the topic can hold. A task counts its payload, metadata and message id,
-    and 120 bytes more. None: no quota.
+    """How many bytes of ready and delayed tasks the topic can hold. A task counts its payload, metadata, message id and
+    earlier attempts, and 120 bytes more. None: no quota.
     """
     paused: bool
     """Whether workers get no tasks."""
