@@ -8,19 +8,19 @@ import { checkHeader, checkTables, damaged } from './inspect.ts';
 
 const CHECK = 'PRAGMA integrity_check(3)';
 
-/** Runs `CHECK` in a thread. It posts the lines of the result, or the message of an error. */
+/** Runs `CHECK` in a thread. It posts the lines of the result, or the fields of an error, which cannot be cloned. */
 const PROGRAM = `
 const { parentPort, workerData: { driver, file } } = require('node:worker_threads');
-const db = new (require(driver))(file);
-let lines;
+let db, answer;
 try {
+  db = new (require(driver))(file);
   db.pragma('locking_mode = EXCLUSIVE');
-  lines = db.prepare('${CHECK}').pluck().all();
-} catch (error) {
-  lines = [error.message];
+  answer = { lines: db.prepare('${CHECK}').pluck().all() };
+} catch ({ message, code }) {
+  answer = { message, code: String(code) };
 }
-db.close();
-parentPort.postMessage(lines);
+db?.close();
+parentPort.postMessage(answer);
 `;
 
 /**
@@ -38,7 +38,8 @@ export async function checkCopyInThread(file: string, name: string): Promise<voi
   if (driver === null) return checkCopy(file, name);
   withStore(file, name, () => {});
   const thread = new Worker(PROGRAM, { eval: true, execArgv: [], workerData: { driver, file } });
-  const [lines] = await once(thread, 'message');
+  const [{ lines, message, code }] = await once(thread, 'message');
+  if (lines === undefined) throw storeError(new Database.SqliteError(message, code), name);
   assertIntact(lines, name);
 }
 

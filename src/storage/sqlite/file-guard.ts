@@ -10,17 +10,24 @@ const CHECK_MS = 2_000;
 
 export type GuardLog = Record<'info' | 'error', (fields: object, message: string) => void>;
 
+interface GuardedStore {
+  hasSnapshot(): boolean;
+  /** Ends the open transaction and the snapshot, because the guard is about to write to the store file. */
+  beforeCheckpoint(): void;
+}
+
 export class FileGuard {
   readonly #file: OpenFile;
   readonly #path: string;
   readonly #log: GuardLog | undefined;
-  readonly #beforeCheckpoint: () => void;
+  readonly #store: GuardedStore;
   #timer: NodeJS.Timeout | undefined;
   #wasInPlace = true;
+  /** Whether the guard has tried to complete the file since it was moved. */
+  #hasCheckpointed = false;
 
-  /** @param beforeCheckpoint runs before the guard writes to the store file. It must end transactions and snapshots */
-  constructor(file: OpenFile, path: string, log: GuardLog | undefined, beforeCheckpoint: () => void) {
-    this.#beforeCheckpoint = beforeCheckpoint;
+  constructor(file: OpenFile, path: string, log: GuardLog | undefined, store: GuardedStore) {
+    this.#store = store;
     this.#file = file;
     this.#path = path;
     this.#log = log;
@@ -29,7 +36,7 @@ export class FileGuard {
   /** Starts the periodic check. @param onWalLost runs at each check that finds the file, but not its WAL */
   start(onWalLost: () => void): void {
     this.#timer = setInterval(() => {
-      if (this.#check() !== null) this.#leavePath();
+      if (this.#check() !== null) this.#leavePath(this.#store.hasSnapshot());
       else if (!this.#file.isWalInPlace()) onWalLost();
     }, CHECK_MS).unref();
   }
@@ -37,7 +44,7 @@ export class FileGuard {
   /** Call it before the file is closed. */
   stop(): void {
     clearInterval(this.#timer);
-    if (this.#check() !== null) this.#leavePath();
+    if (this.#check() !== null) this.#leavePath(false);
   }
 
   /** Checks that the file is still at its path. @throws StoreUnavailableError */
@@ -49,7 +56,7 @@ export class FileGuard {
   /** Begins a new WAL if the old one is lost. */
   renewLostWal(): void {
     if (this.#file.isWalInPlace()) return;
-    this.#beforeCheckpoint();
+    this.#store.beforeCheckpoint();
     this.#file.renewWal();
     this.#log?.error({ path: this.#path }, 'replaced the log (-wal) of the store, which was deleted or moved');
   }
@@ -57,12 +64,15 @@ export class FileGuard {
   /**
    * Copies the WAL's commits into a moved file, and keeps the WAL away from its replacement. SQLite does neither. The
    * WAL is not emptied: if the file was deleted, a copy of it may still need those commits.
+   * @param sparesSnapshot postpones the copying, because a running backup may be the last copy of a deleted file
    */
-  #leavePath(): void {
+  #leavePath(sparesSnapshot: boolean): void {
     try {
       const wal = this.#file.setWalAside();
       if (wal !== null) this.#log?.error({ wal }, 'renamed the log (-wal) of the store, because its file was replaced');
-      this.#beforeCheckpoint();
+      if (this.#hasCheckpointed || sparesSnapshot) return;
+      this.#hasCheckpointed = true;
+      this.#store.beforeCheckpoint();
       this.#file.db.pragma('wal_checkpoint(FULL)');
     } catch (err) {
       this.#log?.error({ err }, 'failed to complete the moved store file; keep its log (-wal)');
@@ -77,6 +87,7 @@ export class FileGuard {
     const wasInPlace = this.#wasInPlace;
     this.#wasInPlace = this.#file.isInPlace();
     if (this.#wasInPlace) {
+      this.#hasCheckpointed = false;
       if (!wasInPlace) this.#log?.info({ path: this.#path }, 'accepting changes again: the store file is back');
       return null;
     }

@@ -83,6 +83,7 @@ export function openFile(path: string, mayCreate = true): OpenFile {
   const file = locate(path);
   checkFileName(file);
   if (!mayCreate && identityOf(file) === null) throw noStore(file);
+  assertNoOrphan(file);
   const before = inspectFile(file);
   if (!existsSync(file)) createPrivately(file);
   const { db, migration } = openExclusively(file, before.contentsChecked, mayCreate);
@@ -101,19 +102,32 @@ export function openFile(path: string, mayCreate = true): OpenFile {
       db.pragma('wal_checkpoint(TRUNCATE)');
       db.pragma('journal_mode = DELETE');
       configure(db);
+      if (inodeOf(orphanOf(file)) === wal) rmSync(orphanOf(file), { force: true });
       wal = inodeOf(`${file}-wal`);
     },
     setWalAside: () => {
       const atPath = inodeOf(file);
       if (atPath === null || atPath === identity || wal === null || inodeOf(`${file}-wal`) !== wal) return null;
-      renameSync(`${file}-wal`, `${file}-wal.orphaned`);
-      return `${file}-wal.orphaned`;
+      renameSync(`${file}-wal`, orphanOf(file));
+      return orphanOf(file);
     },
     close: () => {
       db.close();
       openInThread.delete(identity);
     },
   };
+}
+
+/** The name that `setWalAside` gives a store's WAL. */
+const orphanOf = (file: string): string => `${file}-wal.orphaned`;
+
+/** Refuses a store beside an orphaned WAL. Only the operator knows whether the WAL's commits belong to this file. */
+function assertNoOrphan(file: string): void {
+  if (!existsSync(orphanOf(file))) return;
+  throw new StoreUnavailableError(
+    `${file} was replaced while it was open, and ${orphanOf(file)} has the last commits of the earlier file. ` +
+      `If the file is an exact copy of the earlier one, rename that log to ${file}-wal. Otherwise move the log away.`,
+  );
 }
 
 /** Creates the file for this user only, because it holds all payloads. SQLite gives the WAL the same permissions. */

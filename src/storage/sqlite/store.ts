@@ -126,9 +126,12 @@ export class SqliteStore implements AuditableStore, Writes {
     this.#path = path;
     this.#maxBytes = maxBytes ?? Number.POSITIVE_INFINITY;
     this.#log = log;
-    this.#guard = new FileGuard(file, path, log, () => {
-      this.#rollBack();
-      this.#snapshots?.cancel(`${path}: the backup was cancelled, because the file or its log (-wal) is gone`);
+    this.#guard = new FileGuard(file, path, log, {
+      hasSnapshot: () => this.#snapshots?.isOpen ?? false,
+      beforeCheckpoint: () => {
+        this.#rollBack();
+        this.#snapshots?.cancel(`${path}: the backup was cancelled, because the file or its log (-wal) is gone`);
+      },
     });
     const tables = Object.keys(TABLES).map((table) => [table, new TableRows(db, table as Table)]);
     this.#tables = Object.fromEntries(tables) as AllRows;

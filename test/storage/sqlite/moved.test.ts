@@ -52,7 +52,20 @@ it('leaves a moved file complete, and the file that has replaced it unchanged', 
   renameSync(path, `${path}.aside`);
   copyFileSync(other, path);
   await store.close();
+  rmSync(`${path}-wal.orphaned`);
   expect([await idsOf(opened(`${path}.aside`)), await idsOf(opened(path))]).toEqual([[0, 1, 2], [0]]);
+});
+
+it('opens no copy of a replaced file until the operator has decided on its log', async () => {
+  const path = tempFile();
+  const store = opened(path);
+  await fill(store, 0, 3);
+  copyFileSync(path, `${path}.copy`);
+  renameSync(`${path}.copy`, path);
+  await store.close();
+  expect(() => opened(path)).toThrow(/was replaced while it was open.*rename that log/);
+  renameSync(`${path}-wal.orphaned`, `${path}-wal`);
+  expect(await idsOf(opened(path))).toEqual([0, 1, 2]);
 });
 
 it('replaces a deleted log, so that a crash loses no commit', async () => {

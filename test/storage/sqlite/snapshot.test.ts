@@ -1,12 +1,12 @@
 import { spawnSync } from 'node:child_process';
-import { appendFileSync, statSync, writeFileSync } from 'node:fs';
+import { appendFileSync, existsSync, readFileSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { expect, it } from 'vitest';
 import { saveSnapshot } from '../../../src/storage/sqlite/atomic-file.ts';
 import { openFile } from '../../../src/storage/sqlite/open-file.ts';
 import { Snapshots } from '../../../src/storage/sqlite/snapshot.ts';
-import type { Snapshot } from '../../../src/storage/store.ts';
+import { type Snapshot, StoreDamagedError } from '../../../src/storage/store.ts';
 import { tempDir, tempFile } from '../../support/temp.ts';
 import { fill, idsOf, range, trim } from './fill.ts';
 import { opened } from './support.ts';
@@ -130,4 +130,16 @@ it('never replaces a store that is in use', async () => {
   await expect(saveSnapshot(store.file!.snapshot()!, path, { overwrite: true })).rejects.toThrow('in use');
   await fill(store, 1, 1);
   expect(await idsOf(store)).toEqual([0, 1]);
+});
+
+it('a backup with a damaged page is refused, and leaves no file', async () => {
+  const [source, target] = [tempFile(), tempFile()];
+  const store = opened(source);
+  await fill(store, 0, 500, 1_000);
+  await store.close();
+  const bytes = readFileSync(source);
+  const pieces = [bytes.fill(0xff, bytes.length / 2, bytes.length / 2 + 32_768)];
+  const snapshot = { bytes: bytes.length, read: async () => pieces.pop() ?? null, close: () => {} };
+  await expect(saveSnapshot(snapshot, target)).rejects.toBeInstanceOf(StoreDamagedError);
+  expect(existsSync(target)).toBe(false);
 });
