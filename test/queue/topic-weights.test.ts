@@ -54,6 +54,16 @@ describe('weight', () => {
     expect([...counts.values()]).toEqual(weights.map((weight) => 4 * max * weight));
   });
 
+  test('holds for leases of one priority, beside tasks of another', async ({ queue }) => {
+    for (const [topic, weight] of Object.entries({ a: 3, b: 3, c: 1 })) {
+      await queue.configure(topic, { weight });
+      for (const priority of [0, 9]) await queue.enqueue(topic, tasksOf(100, { priority }));
+    }
+    const tasks: LeasedTask[] = [];
+    for (let call = 0; call < 14; call++) tasks.push(...(await queue.lease({ max: 5, priorities: [9] })));
+    expect([...countsOf(tasks, ({ topic }) => topic).values()]).toEqual([30, 30, 10]);
+  });
+
   test('of an empty topic delays no other topic', async ({ queue }) => {
     await queue.configure('heavy', { weight: 1_000 });
     await queue.enqueue('heavy', tasksOf(2));

@@ -16,7 +16,7 @@ import { formatLeaseToken } from '../../core/lease-token.ts';
 import { aheadWithin, roomInShare } from '../../core/quota.ts';
 import type { TaskRow } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
-import { allowsPrefetch, type Selection } from '../scheduling/ready-topics.ts';
+import { allowsPrefetch, type Selection, turnsLeft } from '../scheduling/ready-topics.ts';
 import { CacheMiss, forAll, type KeysRequest, type LoadRequest } from '../state/cache-miss.ts';
 import { invariant } from '../state/invariants.ts';
 import { byOrder } from '../state/ordered-topics.ts';
@@ -262,9 +262,7 @@ function takeInRounds(engine: Engine, call: Call, width: number): boolean {
     const taken = (share.count - count) / tasksPerTurn;
     return { share, turns: Math.ceil(taken), mayHaveMore: taken === turns };
   };
-  const firstRound = shares.map((share) =>
-    takeTurns(share, Math.max(1, share.topic.settings.weight - share.topic.turnsTaken)),
-  );
+  const firstRound = shares.map((share) => takeTurns(share, turnsLeft(share.topic, request.tiers)));
   let lastRound = firstRound;
   while (!loadOrEnd(call) && !isFull(call)) {
     const left = lastRound.flatMap(({ share, mayHaveMore }) => (mayHaveMore ? share : []));
@@ -275,10 +273,12 @@ function takeInRounds(engine: Engine, call: Call, width: number): boolean {
   }
   for (const { topic, count } of shares)
     if (count > 0) feeder.countTurns(request, topic, Math.ceil(count / tasksPerTurn));
-  // The next call goes on where the last round has ended. Otherwise the same topics would get its tasks in each call.
-  for (const { share, turns } of lastRound === firstRound ? [] : lastRound)
-    if (turns > 0 && !share.topic.isParked)
+  // After several rounds, the loop above has left each topic at the beginning of a round. Counting the last round again
+  // makes the next call go on where this one has ended. Otherwise the same topics would get that round in each call.
+  if (lastRound !== firstRound) {
+    for (const { share, turns } of lastRound.filter(({ share, turns }) => turns > 0 && !share.topic.isParked))
       scheduler.readyTopics.countTurns(share.topic, request.tiers, turns, state.undo);
+  }
   chargeCleaning(engine, call, request);
   return topics.length === width;
 }

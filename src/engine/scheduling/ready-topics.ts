@@ -43,6 +43,12 @@ function logsWithin({ logs, settings }: Topic, tiers: Selection['tiers']): reado
   return excludesAny ? logs.filter(({ tier }) => tiers.has(tier)) : null;
 }
 
+/** The turns that a topic has left in the current round of the calls for these tiers. At least 1. */
+export function turnsLeft(topic: Topic, tiers: Selection['tiers']): number {
+  const taken = (logsWithin(topic, tiers) ?? [topic]).map(({ turnsTaken }) => turnsTaken);
+  return Math.max(1, topic.settings.weight - Math.max(0, ...taken));
+}
+
 export class ReadyTopics {
   /**
    * Two trees for each tier. The first `TIERS` trees hold the topics that allow prefetching. The remaining trees hold
