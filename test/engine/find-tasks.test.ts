@@ -3,7 +3,7 @@ import { expect, onTestFinished } from 'vitest';
 import { systemEnvironment } from '../../src/api/environment.ts';
 import type { Queue, ScannedTasks } from '../../src/api/queue.ts';
 import { shortIdOf } from '../../src/core/short-id.ts';
-import { mergeScans } from '../../src/engine/queries/merge-answers.ts';
+import { mergeScans, mergeSums } from '../../src/engine/queries/merge-answers.ts';
 import { openLocalQueue } from '../../src/open.ts';
 import { allPages } from '../support/pages.ts';
 import { ackAll, ackNext, tasksOf } from '../support/queue.ts';
@@ -52,6 +52,8 @@ test('a scan of several servers lists each task once', async () => {
   );
   const found = pages.flatMap(({ tasks }) => tasks.map(({ topic, id }) => topic + id));
   expect([found.length, new Set(found).size]).toEqual([51, 51]);
+  const topics = pages.flatMap(({ tasks }) => tasks.map(({ topic }) => topic));
+  expect(topics).toEqual(topics.toSorted());
 });
 
 test('a forged cursor opens no topic outside of the prefixes of a key', async ({ queue }) => {
@@ -79,6 +81,14 @@ test('the sums of an overview agree with its topics, also if its ranking is cach
     const all = [counts, topics.ready[0]!.counts, topics.oldest[0]!.counts];
     expect(all.map(({ ready }) => ready)).toEqual([round, round, round]);
   }
+});
+
+test('the sums of a prefix are a lower bound if the sample of one server lacks it', async () => {
+  const [{ queue }, empty] = [await started(), await started()];
+  await queue.enqueue('c/a/1', { payload: 1 });
+  const [own, other] = await Promise.all([queue, empty.queue].map((one) => one.overview({ prefix: 'c/' })));
+  const merged = (isSampled: boolean) => mergeSums([own!, { ...other!, isSampled }]).prefixes;
+  expect([...merged(false), ...merged(true)]).toMatchObject([{ isLowerBound: false }, { isLowerBound: true }]);
 });
 
 test('a scan across servers goes on at the first name in the order of the store', () => {

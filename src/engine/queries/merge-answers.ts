@@ -74,10 +74,10 @@ export function mergeSums(answers: readonly Omit<TopTopics, 'topics'>[]): Omit<T
       ...anyOf(both, ['isLowerBound']),
     });
   }
-  // Marks a prefix's sums as a lower bound if a server's list is full and lacks it. That server may have cut it off.
-  const fullLists = answers.map((answer) => answer.prefixes).filter(({ length }) => length >= PREFIXES);
+  // Marks a prefix's sums as a lower bound if a full or sampled list lacks it. That server may have left it out.
+  const partial = answers.filter((answer) => answer.isSampled || answer.prefixes.length >= PREFIXES);
   for (const [prefix, child] of prefixes)
-    if (fullLists.some((list) => list.every((one) => one.prefix !== prefix)))
+    if (partial.some((answer) => answer.prefixes.every((one) => one.prefix !== prefix)))
       prefixes.set(prefix, { ...child, isLowerBound: true });
   return {
     ...sums(answers, ['count', 'sampledTopics']),
@@ -149,7 +149,8 @@ export function mergeScans(answers: readonly ScannedTasks[]): ScannedTasks {
   return {
     tasks: answers
       .flatMap(({ tasks }) => tasks)
-      .filter(({ topic }) => after === undefined || compareNames(topic, topicOf(after)) <= 0),
+      .filter(({ topic }) => after === undefined || compareNames(topic, topicOf(after)) <= 0)
+      .sort((a, b) => compareNames(a.topic, b.topic)),
     ...sums(answers, ['searchedTasks']),
     ...(damagedTopic !== undefined && { damagedTopic }),
     ...(after !== undefined && { after }),
