@@ -195,7 +195,7 @@ describe('a store with a size limit', () => {
     expect(await outcomesOf(queue, [{ payload }])).toEqual(['in']);
   });
 
-  test('refuses the changes that would leave an old row behind, and no others', async () => {
+  test('refuses replacements, and the reschedules that would leave an old row behind', async () => {
     const { queue } = await testQueue({ maxBytes: 2 ** 20 });
     const ready = await queue.enqueue('t', { payload: 1, messageId: 'ready' });
     const delayed = await queue.enqueue('t', { payload: 1, messageId: 'delayed', delayMs: 60_000 });
@@ -207,7 +207,7 @@ describe('a store with a size limit', () => {
       { ...replacing, messageId: 'ready', delayMs: 1_000 },
       { ...replacing, messageId: 'delayed', delayMs: 90_000 },
     ]);
-    expect(outcomes).toEqual(['in', 'store-full', 'store-full', 'in']);
+    expect(outcomes).toEqual(Array(4).fill('store-full'));
     await expect(queue.reschedule('t', ready.id!, { priority: 9 })).rejects.toMatchObject({ code: 'store-full' });
     expect(await queue.reschedule('t', delayed.id!, { delayMs: 0 })).toMatchObject({ state: 'ready' });
   });

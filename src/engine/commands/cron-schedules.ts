@@ -80,11 +80,11 @@ export async function setSchedule(
     // an operator's pause.
     const definition = input.paused === undefined && before !== null ? { ...given, paused: before.paused } : given;
     if (before !== null && isSame(before, definition)) return before;
-    const grows = before === null || contentBytesOf(definition) > contentBytesOf(before);
-    if (grows && engine.store.isFull()) throw new QueueError('store-full');
     if (seenAt !== null && before === null) throw scheduleNotFound(name);
     if (seenAt !== null && before?.updatedAt !== seenAt)
       throw new QueueError('settings-conflict', 'Another call has changed the schedule meanwhile. Try again.');
+    const grows = before === null || contentBytesOf(definition) > contentBytesOf(before);
+    if (grows && engine.store.isFull()) throw new QueueError('store-full');
     const after = { name, ...definition, ...stateAfterChange(engine, definition, before) };
     state.put('schedule', before, after);
     // Sets the timer without waiting for the commit. If this call times out, the commit may still store the schedule.

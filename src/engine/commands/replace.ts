@@ -11,7 +11,7 @@ import { replaceContent } from '../state/task-content.ts';
 import type { AnyTask } from '../state/task-id.ts';
 import { changed, isUntouched, taskBytes } from '../state/task-row.ts';
 import type { Topic } from '../state/topic.ts';
-import { addsRow, HELD, isDelayed, isHeld, move, tierIn } from '../state/transitions.ts';
+import { HELD, isDelayed, isHeld, move, tierIn } from '../state/transitions.ts';
 
 /**
  * Gives a waiting task a new payload, metadata, priority and time to live. The task keeps its delay or back-off unless
@@ -32,15 +32,12 @@ export function replace(
   const dueAt = dueAfterReplacement(message, known, task, now);
   if (dueAt !== null && expiresAt !== null && dueAt >= expiresAt)
     return ttlTooShort(`/tasks/${index}`, expiresAt - now, dueAt - now);
+  // A full store refuses even a smaller task. A move would leave the old row behind, and a producer needs a receipt.
+  if (isStoreFull) return new QueueError('store-full');
   const [before, after] = [taskBytes(known), taskBytes({ ...task, history: known.history })];
-  if (after > before) {
-    const others = { tasks: 0, bytes: topic.waitingBytes - before };
-    const full = isStoreFull ? new QueueError('store-full') : refusalOf(topic.settings, others, after);
-    if (full !== null) return full;
-  }
-  const to = dueAt === null ? { tier: tierIn(topic, priority) } : { dueAt };
-  const isInPlace = dueAt === null && keepsTurn(known, task);
-  if (isStoreFull && !isInPlace && addsRow(topic, known, to)) return new QueueError('store-full');
+  const others = { tasks: 0, bytes: topic.waitingBytes - before };
+  const noRoom = after > before ? refusalOf(topic.settings, others, after) : null;
+  if (noRoom !== null) return noRoom;
   const key = { topic: topic.name, uid: known.uid, name: 'payload' } as const;
   const payload = replaceContent(engine, key, known.payload, task.payload);
   // Clears the saved progress. It belongs to the old payload, and would make a worker skip a part of the new one.
@@ -48,8 +45,8 @@ export function replace(
   if (isHeld(known)) {
     if (dueAt !== message.heldDueAt) state.put('message', message, changed(message, { heldDueAt: dueAt }));
     move(state, known, { dueAt: HELD }, patch, now);
-  } else if (isInPlace) state.put('task', known, changed<TaskRow>(known, patch));
-  else move(state, known, to, patch, now);
+  } else if (dueAt === null && keepsTurn(known, task)) state.put('task', known, changed<TaskRow>(known, patch));
+  else move(state, known, dueAt === null ? { tier: tierIn(topic, priority) } : { dueAt }, patch, now);
   return null;
 }
 
