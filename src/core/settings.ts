@@ -81,7 +81,7 @@ export const TOPIC_SETTINGS = {
   bands: { type: 'bands', default: null, example: [1, 101, 1001],
     about: 'Allows priorities outside 0–9. Each number is the lowest priority of a band, in ascending order. Tasks of one band are equally urgent. Null: priorities 0–9.' },
   buckets: { type: 'count', min: 1, max: TIERS, default: null, example: 4,
-    about: 'Ignores priorities, and spreads the tasks over this many logs, which are leased round robin. A lease that selects by priority sees them as the priorities from 0 up. Null: off.' },
+    about: 'Ignores priorities, and spreads the tasks over this many logs, which are leased round robin. For a lease with `priorities`, the logs are the priorities from 0 up. A lease in the order of priority ranks the topic by its highest log. Null: off.' },
   ordered: { type: 'boolean', default: false, example: true,
     about: 'Whether a task is leased only when all tasks before it are settled. Ignores priorities. A failed task keeps its place, and the topic waits for its next attempt.' },
   stopAtDead: { type: 'boolean', default: false, example: true,

@@ -78,7 +78,11 @@ export const RedriveRequest = Strict(
       }),
     ),
     limit: Optional(
-      Within({ min: 1, max: REDRIVE_TASKS }, 'Redrives at most this many tasks, the oldest first. Default: all.', 100),
+      Within(
+        { min: 1, max: REDRIVE_TASKS },
+        'Redrives at most this many tasks: topic by topic, and the oldest first in each. Default: all.',
+        100,
+      ),
     ),
   },
   undefined,

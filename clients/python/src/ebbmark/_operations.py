@@ -321,8 +321,9 @@ class Operations(ABC):
             apply to tasks that are settled already.
         bands: Allows priorities outside 0–9. Each number is the lowest priority of a band, in ascending order. Tasks of
             one band are equally urgent. None: priorities 0–9.
-        buckets: Ignores priorities, and spreads the tasks over this many logs, which are leased round robin. A lease
-            that selects by priority sees them as the priorities from 0 up. None: off.
+        buckets: Ignores priorities, and spreads the tasks over this many logs, which are leased round robin. For a
+            lease with `priorities`, the logs are the priorities from 0 up. A lease in the order of priority ranks the
+            topic by its highest log. None: off.
         ordered: Whether a task is leased only when all tasks before it are settled. Ignores priorities. A failed task
             keeps its place, and the topic waits for its next attempt.
         stop_at_dead: Whether a dead letter stops an `ordered` topic until you redrive or cancel it.
@@ -444,7 +445,7 @@ class Operations(ABC):
 
         ids: The ids of the tasks to redrive. Default: all dead letters.
         reason: Redrives only tasks that failed for this reason, as `dead_letter_summary` reports it.
-        limit: Redrives at most this many tasks, the oldest first. Default: all.
+        limit: Redrives at most this many tasks: topic by topic, and the oldest first in each. Default: all.
         """
         call = Call(
             "POST",

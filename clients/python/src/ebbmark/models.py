@@ -174,8 +174,9 @@ class TopicSettings(Model):
     band are equally urgent. None: priorities 0–9.
     """
     buckets: int | None
-    """Ignores priorities, and spreads the tasks over this many logs, which are leased round robin. A lease that selects
-    by priority sees them as the priorities from 0 up. None: off.
+    """Ignores priorities, and spreads the tasks over this many logs, which are leased round robin. For a lease with
+    `priorities`, the logs are the priorities from 0 up. A lease in the order of priority ranks the topic by its highest
+    log. None: off.
     """
     ordered: bool
     """Whether a task is leased only when all tasks before it are settled. Ignores priorities. A failed task keeps its
