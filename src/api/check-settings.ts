@@ -47,7 +47,7 @@ export function checkSettings(
 }
 
 /**
- * Validates each setting of a patch, without comparing it with other settings. Skips `ifOwn` and `purgedAt`.
+ * Validates each setting of a patch on its own. At the top level, it skips `ifOwn` and `purgedAt`.
  * @param path the JSON pointer of the patch in the input
  * @returns the changed settings. The value of an unset setting is `undefined`
  */

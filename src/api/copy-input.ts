@@ -1,6 +1,6 @@
 /**
- * Copies a call's input before the call first waits. An embedded caller may then reuse its objects and buffers, while
- * the engine loads rows or the cluster waits for an owner.
+ * Copies a call's input before the call's first `await`. So an embedded caller may reuse its objects and buffers while
+ * the call is pending.
  */
 import { asLiteral, CONTENT_FIELDS, isRecord } from '../core/fields.ts';
 import { JsonText, jsonText } from '../core/json.ts';

@@ -49,7 +49,7 @@ function parse(pattern: unknown, timezone: string): Timetable {
   }
   // Refuses a date, which the library would accept as a one-time pattern.
   if (local.getOnce() !== null) throw notAPattern(pattern, 'it is a date');
-  // Avoids the library's time zone support, which tries each second of a skipped or repeated hour. That took 335 ms.
+  // Avoids croner's time zone support. It tries each second of a skipped or repeated hour, which took 335 ms.
   const timetable = new CronPattern(pattern, undefined, OPTIONS).isFixedTime
     ? onceInTimeZone(timetableFrom(local), timezone)
     : inTimeZone(timetableFrom(local), timezone, HORIZON_MS);

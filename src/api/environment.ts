@@ -31,7 +31,7 @@ export interface Environment {
    * the event loop has run timers, signals and I/O.
    */
   readonly yieldToEventLoop?: () => Promise<void> | null;
-  /** Whether a client in this process holds the lease, and a blocked event loop delays its extension. */
+  /** Whether a blocked event loop delays the extension of a lease that a client in this process holds. */
   readonly isExtensionLate?: (leaseId: string) => boolean;
   /** Whether workers run in other processes. If so, a restarted server gives their leases a grace period. */
   readonly hasRemoteWorkers?: boolean;
@@ -123,8 +123,8 @@ export function systemEnvironment(log?: { warn(fields: object, message: string):
 }
 
 /**
- * Makes a generator of ascending ULIDs. The ids of one millisecond share 60 random bits and end in a counter, so only the counter
- * is encoded for each id.
+ * Makes a generator of ascending ULIDs. The ids of one millisecond share 60 random bits, and end in a counter. So each
+ * call encodes only the counter.
  */
 function risingUlids(random: () => number): (at: number) => string {
   let [time, start, count] = [0, '', IDS_PER_MS];
@@ -139,16 +139,16 @@ function risingUlids(random: () => number): (at: number) => string {
 }
 
 /**
- * Makes a clock that follows the wall clock, but never goes back. It accepts a jump only after ten seconds, so a brief error
- * of the wall clock ends no lease. After the wall clock is set back, this clock runs at half speed until they agree.
- * It does not stop, because that would delay all lease expiries and retries.
+ * Makes a clock that follows the wall clock, but never goes back. It accepts a jump only after ten seconds, so a brief
+ * error ends no lease. After a jump back, it runs at half speed until the clocks agree. Stopping instead would delay
+ * all lease expiries and retries.
  *
  * A suspension of the machine looks like a jump, but the uptime confirms it. So the clock follows it at once.
  *
  * @param wall the machine's clock, in milliseconds since 1970
- * @param monotonic milliseconds since an arbitrary moment, without the time of suspensions
- * @param uptime the same, but with that time. It is slow, so the clock reads it only after a jump forward
- * @param onSetBack runs when the half speed begins. It gets the lead of this clock over the wall clock
+ * @param monotonic milliseconds since an arbitrary moment, excluding suspensions
+ * @param uptime like `monotonic`, but including suspensions. It is slow, so the clock rereads it only after a jump
+ * @param onSetBack runs when the clock accepts a jump back. It gets this clock's lead over the wall clock
  */
 export function steadyClock(
   wall: () => number,

@@ -68,8 +68,8 @@ export interface StoredKeys {
   readonly version: number;
   readonly keys: readonly KeyRow[];
   /**
-   * Whether `version` may count an unconfirmed change that `keys` lacks. If so, a refresh reads the keys again, even at
-   * the same version.
+   * Whether `keys` may lack an unconfirmed change that `version` includes. A refresh then rereads the keys, even at the
+   * same version.
    */
   readonly isProvisional?: boolean;
 }
@@ -164,7 +164,7 @@ export class Keyring implements KeyCalls {
     const key = formatKey(id, randomHex(KEY_SECRET_DIGITS));
     const hash = sha256(key).toString('hex');
     const made = await this.#change(({ version, keys }) => {
-      // An earlier attempt may have stored the key, although it reported a failure. Returns that key then.
+      // Returns the key if an earlier attempt has stored it despite reporting a failure.
       const found = keys.find((row) => row.id === id);
       if (found !== undefined) return found;
       const now = this.#env.now();
@@ -233,8 +233,8 @@ export class Keyring implements KeyCalls {
       return this.#cache!;
     }
     try {
-      // Callers share one refresh, which may have begun long ago, for example before a process pause. If the cache is
-      // still stale after that refresh, starts another.
+      // The shared refresh may have begun long ago, such as before a process pause. So this starts another one if the
+      // cache is still stale.
       const fresh = refreshing.then(() => (this.#age() < STALE_MS ? undefined : this.#refresh()));
       await within(this.#env, STORE_TIMEOUT_MS, fresh, undefined);
     } catch (error) {
@@ -248,7 +248,7 @@ export class Keyring implements KeyCalls {
     return this.#cache === null ? Number.POSITIVE_INFINITY : this.#env.monotonic() - this.#cache.asOf;
   }
 
-  /** Reads the keys if they have changed. Calls at the same time share one read. */
+  /** Reads the keys if they have changed. Concurrent calls share one read. */
   #refresh(): Promise<void> {
     this.#refreshing ??= this.#refreshNow().finally(() => {
       this.#refreshing = null;

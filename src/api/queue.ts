@@ -30,10 +30,7 @@ export { LIST_ORDERS, TASK_STATES } from './schemas/tasks.ts';
 export type * from './types.ts';
 
 export interface EnqueueOptions {
-  /**
-   * A key that makes it safe to repeat the call. The queue derives a message id from this key and the task's position,
-   * for each task that has none.
-   */
+  /** A key that makes a retry safe. Each task without a message id gets one derived from this key and its position. */
   readonly idempotencyKey?: string;
   /**
    * When a server first tried this call. Set only on a retry. If deduplication may no longer recognise the tasks of the
@@ -128,7 +125,7 @@ export interface TaskFlow {
   settle(request: SettleRequest): Promise<SettleResult>;
 }
 
-/** A queue in this process. Callers may change its answers, but not the arguments of a call that still runs. */
+/** A queue in this process. A caller may mutate results, but not the arguments of a pending call. */
 export interface Queue extends QueueMethods, TaskFlow {
   /** Enqueues tasks, and resolves once they are on disk. A refused task has the `id` null, and a `code` such as `topic-full`. */
   enqueue(topic: string, tasks: readonly TaskInput[], options?: EnqueueOptions): Promise<readonly EnqueueResult[]>;

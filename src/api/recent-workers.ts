@@ -11,7 +11,7 @@ const SELECTORS = 10_000;
 /** The pseudo-tier under which `#askedAt` records lease calls without a priority filter. */
 const ANY_TIER = TIERS;
 
-/** Whether to count workers that lease only from this tier. */
+/** Whether a lease call that filters for this tier counts. */
 export type TierFilter = (tier: number) => boolean;
 
 /** Tracks recent workers in bounded caches: the workers of each topic, and the topics and prefixes of lease calls. */

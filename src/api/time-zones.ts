@@ -69,7 +69,7 @@ export function inTimeZone(local: Timetable, timeZone: string, horizonMs: number
 export function onceInTimeZone(local: Timetable, timeZone: string): Timetable {
   const format = formats.get(timeZone)!;
 
-  /** The latest wall-clock time up to a moment. In a repeated hour, that is the end of the hour. */
+  /** The highest wall-clock time reached by `at`. When an hour repeats, that is the hour's last second. */
   const latestAt = (at: number): number => {
     const [earlier, offset] = [offsetAt(format, at - DAY_MS), offsetAt(format, at)];
     if (earlier <= offset) return at + offset;

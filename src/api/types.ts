@@ -1,5 +1,5 @@
 /**
- * The public types, inferred from the schemas and the table of operations. The build writes each one out, and adds its
+ * The public types, inferred from the schemas and the table of operations. The build expands each type, and adds its
  * schema's descriptions as doc comments (`scripts/documented-types.ts`).
  */
 import type { Args, OnlyArg, Output, QueueOperation } from './operations/index.ts';

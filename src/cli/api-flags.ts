@@ -10,7 +10,7 @@ export const kebabCase = (name: string): string => name.replace(/[A-Z]/g, (lette
 
 /**
  * Adds a flag for each option of an operation, unless the command has a flag of that name.
- * @param omitted the options that the command takes in another way
+ * @param omitted the options that get no generated flag
  * @returns a function that reads the operation's options from the parsed flags
  */
 export function addApiFlags(

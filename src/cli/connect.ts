@@ -19,8 +19,8 @@ export interface Connection {
 }
 
 /**
- * Connects to the running server. With `--store`, this process opens the store itself: an unused SQLite file, or a
- * keyspace that it shares with the running servers. EBBMARK_STORE is ignored here, because it configures servers.
+ * Connects to the running server. With `--store`, this process opens the store itself: an unlocked SQLite file, or a
+ * keyspace shared with the running servers. It ignores EBBMARK_STORE, which configures servers.
  * @throws ConfigError, CommandError
  */
 export async function connect(flags: Flags, env: Environment): Promise<Connection> {

@@ -16,8 +16,8 @@ export type CopyFlags = Flags & { readonly keep?: boolean };
 type Tables = Awaited<ReturnType<typeof openTables>>;
 
 /**
- * How long to wait for a store to become unused. A killed process still counts as a user of its keyspace for ten
- * seconds, and a resumed copy must outwait that.
+ * How long to wait until no process uses a keyspace. A killed process counts as a user for ten seconds, so a resumed
+ * copy must wait longer.
  */
 const IDLE_WAIT_MS = 15_000;
 const RETRY_MS = 1_000;
@@ -43,8 +43,8 @@ export async function copy(from: string, to: string, flags: CopyFlags, env: Envi
   if (address.kind === 'sqlite' && isEmptyFile(address.path)) chmodSync(address.path, 0o600);
   await withTables({ ...flags, store: from }, env, noSource, async (source) => {
     const seal = await readSeal(source);
-    // A source that has moved, or is itself an unfinished copy, cannot begin a new copy. So a missing target is an
-    // error. An existing target is opened, because a moved source may still have to finish its copy.
+    // A source that has moved, or is an unfinished copy, cannot begin a new copy. So the target must exist. The command
+    // still opens it, because a moved source may have to finish its copy.
     const isSpent = seal !== null && seal.state !== 'source';
     const ifMissing = isSpent ? () => new StoreSealedError(source.description, seal) : 'create';
     const { entries, messages, found, name } = await withTables({ ...flags, store: to }, env, ifMissing, (target) =>
@@ -84,7 +84,7 @@ function fileId(path: string): string {
 
 const isEmptyFile = (path: string): boolean => existsSync(path) && statSync(path).isFile() && statSync(path).size === 0;
 
-/** Rethrows the error of a copy. If the copy has left its source sealed, the error says how to go on. */
+/** Rethrows the error of a copy. If the source is still sealed, it adds how to resume or unseal. */
 async function explainUnfinished(error: unknown, source: Tables, from: string): Promise<never> {
   const isSealed = !(error instanceof FencedError) && (await readSeal(source).catch(() => null))?.state === 'source';
   if (!isSealed) throw error;
@@ -165,7 +165,7 @@ async function withTables<T>(
   }
 }
 
-/** Prints a line when a step begins, and then every few seconds. A copy can take hours, so the lines also suit a log file. */
+/** Makes a progress callback that prints a line at each new step, and every few seconds. Lines suit a log file. */
 function progressLines(): (step: string, rows: number, total?: number) => void {
   let last = { step: '', at: 0 };
   return (step, rows, total) => {

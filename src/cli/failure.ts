@@ -102,7 +102,7 @@ export const noStore = ({ path, text }: { readonly path: string; readonly text: 
 const createFirstKey = (store: string): string =>
   `  ebbmark keys create me --role admin --role produce --role consume --store ${word(store)}`;
 
-/** Makes the error for a server that requires API keys but has none. The server does not start, as no client could call it. */
+/** The start-up error of a server that requires API keys but has none. No client could call it. */
 export const noKey = (store: string): CommandError =>
   new CommandError(
     [
@@ -112,7 +112,7 @@ export const noKey = (store: string): CommandError =>
     ].join('\n'),
   );
 
-/** Makes the error for a server on loopback whose store has API keys, and whose settings do not say whether to ask for them. */
+/** The error for a loopback server whose store has API keys, while `requireKeys` is `auto`. */
 export const ignoredKeys = (store: string): CommandError =>
   new CommandError(
     [
@@ -123,8 +123,8 @@ export const ignoredKeys = (store: string): CommandError =>
   );
 
 /**
- * The error for a key command sent to a server that has authentication off. That server refuses to manage keys, because
- * anyone could create a key that stays valid once authentication is on.
+ * The error for a key command when the server has authentication off. Such a server refuses to manage keys. Otherwise
+ * anyone could create a key, and use it once authentication is on.
  */
 export const keysAreOff = (url: string, store: string): CommandError =>
   new CommandError(

@@ -94,8 +94,8 @@ function withKeys<O extends QueueOptions, A extends readonly unknown[]>(
 }
 
 /**
- * If a call without an API key fails with `forbidden`, the server has keys disabled. Replaces that error with one that
- * has instructions.
+ * Adds instructions to a `forbidden` error if the call had no API key. That error means that the server has
+ * authentication off.
  */
 async function withHint(error: unknown, { server }: KeyConnection, env: Environment): Promise<unknown> {
   const isOff = error instanceof QueueError && error.code === 'forbidden' && keyFromEnvironment(env) === null;

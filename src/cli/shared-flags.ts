@@ -73,8 +73,8 @@ export function withQueue<O extends QueueOptions, A extends readonly unknown[]>(
 }
 
 /**
- * Sets the exit code after the queue has rejected items of a command.
- * @param codes their error codes; pass them only if all items were rejected
+ * Sets the exit code after refused items or a timed-out wait.
+ * @param codes the items' error codes. Pass them only if the queue refused all items
  */
 export function partlyRefused(codes?: readonly string[]): void {
   process.exitCode = codes === undefined ? EXIT.failed : exitOf(codes);

@@ -1,4 +1,4 @@
-/** Task ids can have over 100 characters. Commands show and accept the first 26 characters, which are unique. */
+/** A task id can exceed 100 characters. Commands show and accept its uid: the unique first 26 characters. */
 import type { QueueCalls } from '../client/http-queue.ts';
 import { isFromKey } from '../core/message-keys.ts';
 import { UID_PATTERN } from '../core/short-id.ts';
@@ -10,7 +10,7 @@ const SHORT_ID = new RegExp(`^(${UID_PATTERN})…?$`);
 /** Ids up to this length are shown whole. */
 const WHOLE = 40;
 const PAGE = 1_000;
-/** A search for a short id reads at most this many tasks. */
+/** The search for a uid stops after this many tasks. */
 const MOST = 20_000;
 
 export const shortId = (id: string, { wide = false }: OutputOptions = {}): string =>
@@ -20,7 +20,7 @@ export const shortId = (id: string, { wide = false }: OutputOptions = {}): strin
 export const chosenMessageId = ({ messageId }: { readonly messageId: string | null }): string | null =>
   messageId === null || isFromKey(messageId) ? null : messageId;
 
-/** Expands a short id by searching the topic's tasks. Returns any other text unchanged. */
+/** Expands a uid to a task id by scanning the topic. Returns other text unchanged. */
 export async function wholeId(queue: Pick<QueueCalls, 'tasks'>, topic: string, text: string): Promise<string> {
   const start = SHORT_ID.exec(text)?.[1];
   if (start === undefined) return text;

@@ -18,7 +18,7 @@ export interface LimitState {
 export interface Allowance {
   /** How many tasks may be leased now. */
   readonly allowed: number;
-  /** The earliest time of the next lease, if `allowed` is 0. Null if `allowed` is positive, or if waiting cannot raise it. */
+  /** When the limits permit the next lease. Null if they permit one now, or if waiting alone does not lift them. */
   readonly nextAt: number | null;
 }
 

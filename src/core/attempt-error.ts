@@ -16,7 +16,7 @@ export interface ErrorKind {
 
 export interface AttemptError extends ErrorKind {
   readonly stack?: string;
-  /** The errors behind this one, the nearest first. */
+  /** The error's causes, the direct cause first. */
   readonly causes?: readonly (ErrorKind & { readonly message: string })[];
 }
 
@@ -73,8 +73,8 @@ function checkText(value: unknown, path: string, length: number): string {
 }
 
 /**
- * Describes a thrown value for a nack, within the bounds. It never throws. It recognises errors by their fields, because those of
- * another realm are no instances of `Error`.
+ * Converts a thrown value to the `reason` and `error` of a nack, cut to their size limits. It never throws. It detects
+ * errors by their fields, because `instanceof Error` fails across realms.
  * @returns a reason that is never empty for an error, and the error's details
  */
 export function describeFailure(thrown: unknown): { readonly reason: string; readonly error?: AttemptError } {

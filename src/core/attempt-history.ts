@@ -72,7 +72,7 @@ export function withAttempt(
   return withinSize([...earlier, past]);
 }
 
-/** Serializes attempts. While the text is too long, the oldest attempts lose their stacks, and then are dropped. */
+/** Serializes attempts. To fit the size limit, it drops the oldest stacks first, then the oldest attempts. */
 function withinSize(attempts: readonly PastAttempt[]): string {
   const texts = attempts.map((attempt) => JSON.stringify(attempt));
   const isTooLong = (): boolean => texts.reduce((sum, text) => sum + text.length + 1, 1) > HISTORY.characters;
@@ -85,7 +85,7 @@ function withinSize(attempts: readonly PastAttempt[]): string {
   return `[${texts.join()}]`;
 }
 
-/** The suffix of an attempt's `reason` if the server enforced the time-out. A live worker reports its time-outs itself. */
+/** The suffix of `reason` when the server times out an attempt. A live worker reports its own time-outs. */
 export const UNREPORTED = ', without a report of its worker';
 
 /** Counts the attempts whose lease ran out without a report, as it does when a worker dies. */

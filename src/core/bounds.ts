@@ -39,8 +39,8 @@ export const PRODUCER_ID_CHARACTERS = 64;
 export const RECEIPT_MS = 86_400_000;
 export const LEASE_TASKS = 1_000;
 /**
- * The maximum number of tasks of one ordered topic in a lease call. It bounds the size of a decision (Q10): if the
- * first task fails, one decision rewrites them all, each with up to `PROGRESS_BYTES`.
+ * The maximum number of tasks of one ordered topic in a lease call (Q10). If the first task fails, one decision
+ * rewrites them all. Each can hold `PROGRESS_BYTES` of progress.
  */
 export const ORDERED_LEASE_TASKS = 100;
 export const SETTLE_ITEMS = 1_000;
@@ -71,7 +71,7 @@ export const FIRINGS_AT_ONCE = 20;
 export const MISSED_COUNTED = 100;
 /** The number of runs whose task ids a schedule remembers. */
 export const RUNS_KEPT = 6;
-/** How often the outcomes of schedules' tasks are recorded. It is below the shortest retention of an ended task. */
+/** The period of the run recorder. It is below the minimum retention, so each run's task still exists. */
 export const RECORD_RUNS_MS = 240_000;
 /** The minimum deduplication window for the task of a schedule's run. It prevents a duplicate if a server repeats the run. */
 export const FIRING_WINDOW_MS = 86_400_000;
@@ -84,11 +84,11 @@ export const KEY_DESCRIPTION_BYTES = 1024;
 export const KEY_PREFIXES = 100;
 export const KEY_RATE = { perSecond: { min: 1, max: 1_000_000 }, burst: { min: 1, max: 1_000_000 } } as const;
 /**
- * The fraction of a budget that one API key may use, after subtracting the usage of other keys. `confined` is for keys
- * with prefixes: if other keys use 20 of 100, such a key may use 40.
+ * An API key's share of the capacity that other keys leave free. `confined` applies to keys with prefixes: if other
+ * keys use 20 of 100, such a key may use 40.
  */
 export const KEY_SHARE = { confined: 1 / 2, allTopics: 3 / 4 } as const;
-/** The turns of the event loop from a request to its answer: one each to decide, to commit and to answer. */
+/** The event loop turns that one call takes: one each to decide, to commit and to answer. */
 export const TURNS_OF_A_CALL = 3;
 /** How keys share the time of a server. See `http/overload/key-scheduler.ts`. */
 export const KEY_TIME = {
@@ -111,13 +111,12 @@ export const KEY_TIME = {
   /** When a key is charged for an answer, each array, object and field in it counts as this many extra bytes. */
   partBytes: 25,
   /**
-   * The maximum number of tasks in a lease call while another tenant is active. Leasing this many takes about as long
-   * as a call may block the event loop without a penalty (`freeMs`).
+   * The maximum number of tasks in a lease call while another tenant is active. Leasing this many takes about `freeMs`.
    */
   leaseTasks: 200,
   /**
-   * While another tenant is active, a key's calls wait once it has this many uncommitted bytes. Urgent and normal calls
-   * are counted separately. Each task counts as `taskBytes` extra.
+   * While another tenant is active, a key's calls wait at this many uncommitted bytes. Urgent and normal calls have
+   * separate windows. Each task adds `taskBytes`.
    */
   windowBytes: 256 * 1024,
   taskBytes: 256,
@@ -128,7 +127,7 @@ export const KEY_SCHEDULES = { all: 100, bySecond: 5 } as const;
 export const CANCEL_TASKS = 100;
 /** The maximum number of dead letters that one redrive moves. */
 export const REDRIVE_TASKS = 1_000_000_000;
-/** The longest text that a search for tasks takes. */
+/** The maximum length of a task search's text. */
 export const SEARCH_CHARACTERS = 1_000;
 /** The maximum number of disconnected workers for which a server keeps a reconnection timer. */
 export const ABSENT_WORKERS = 10_000;
@@ -164,7 +163,7 @@ function assertBounds(): void {
 }
 assertBounds();
 
-/** The completion scanner's options. By default, a million active topics take 100 minutes, or 12 hours on Cassandra. */
+/** The completion scanner's options. A default pass over a million active topics takes 100 min (Cassandra: 12 h). */
 export const SCANNER = {
   rowsPerSecond: { min: 1, default: 500, max: 1_000_000 },
   intervalMs: { min: 100, default: 60_000, max: 7 * 86_400_000 },

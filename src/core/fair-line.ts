@@ -87,7 +87,7 @@ export class FairLine<T> {
   }
 }
 
-/** Picks up to `count` items, round-robin among tenants. So it leaves out only items of the tenants with the most. */
+/** Picks up to `count` items, round-robin among tenants. Only the tenants with the most items lose any. */
 export function inFairOrder<T>(items: readonly T[], nameOf: (item: T) => string, count: number): T[] {
   const line = new FairLine<T>();
   for (const item of items) line.add(nameOf(item), item);

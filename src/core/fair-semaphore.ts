@@ -14,8 +14,8 @@ export class FairSemaphore {
   }
 
   /**
-   * Reserves an amount as soon as any capacity is free. The amount may exceed the free capacity, so no caller waits for ever.
-   * @param name the topic or prefix that the caller works for. Empty: it belongs to no tenant
+   * Reserves an amount once any capacity is free. The amount may exceed the free capacity, so large ones never starve.
+   * @param name the topic or prefix that the caller works for. Empty: no tenant
    * @returns null if the amount is reserved now, or else a promise for the caller's turn
    */
   reserve(name: string, amount: number): Promise<void> | null {

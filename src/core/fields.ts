@@ -29,7 +29,7 @@ export function checkFields(
   known: ReadonlySet<string>,
   example: string,
 ): void {
-  // A Map, a Set, or a Promise that lacks its `await`, has no fields, and would pass for `{}`.
+  // Refuses a Map, a Set or an unawaited Promise. They have no fields, and would pass as `{}`.
   if (value instanceof Map || value instanceof Set || value instanceof Promise)
     throw invalid(path, `a ${value.constructor.name}`, `a plain object with ${what}`, example);
   for (const field in value) {
@@ -54,7 +54,7 @@ export const isRecord = (value: unknown): value is Record<string, unknown> =>
 
 /** The fields of a task, a schedule or a report that hold a user's JSON or bytes. */
 export const CONTENT_FIELDS: ReadonlySet<string> = new Set(['payload', 'result', 'position']);
-/** How deep `asLiteral` copies. The limit covers the metadata of each task in a request, and stops at cycles. */
+/** The depth limit of `asLiteral`. It reaches each task's metadata, and ends the recursion in a cycle. */
 const DEPTH = 4;
 
 /**
@@ -71,7 +71,7 @@ export function asLiteral<T>(value: T, depth = DEPTH): T {
   return literal as T;
 }
 
-/** Whether `asLiteral` copies a field. It skips content, signals, and values with a JSON form, such as a database's ids. */
+/** Whether `asLiteral` copies a field. It skips content, signals, and objects with `toJSON` (except metadata). */
 function needsCopy(field: string, value: unknown): boolean {
   if (typeof value !== 'object' || value === null || CONTENT_FIELDS.has(field) || field === 'signal') return false;
   return field === 'metadata' || !('toJSON' in value);

@@ -1,6 +1,6 @@
 /**
- * A histogram of durations with logarithmic buckets. Histograms of different servers and times can be added, which percentiles
- * cannot. Each bucket is 26 % wider than the one before, so a percentile is off by at most 13 %.
+ * A histogram of durations with logarithmic buckets. Unlike percentiles, histograms add up across servers and periods.
+ * Each bucket is 26 % wider than the one before, so a percentile is off by at most 13 %.
  */
 
 /** The count of each bucket. Bucket 0 holds durations below 1 ms. */
@@ -25,7 +25,7 @@ const MIDDLE_MS = Array.from({ length: LAST_BUCKET + 1 }, (_, bucket) =>
   bucket === 0 ? 0 : 2 ** ((bucket - 0.5) / BUCKETS_PER_DOUBLING),
 );
 
-/** The number of durations, or only of those that are at least `fromMs` long. */
+/** Counts the durations in the buckets whose middle is at least `fromMs`. */
 export const countOf = (histogram: Histogram, fromMs = 0): number =>
   histogram.reduce((sum, count, bucket) => sum + (MIDDLE_MS[bucket]! >= fromMs ? count : 0), 0);
 

@@ -15,7 +15,7 @@ export function* numbersIn(json: string): Generator<{ readonly number: string; r
   }
 }
 
-/** Returns the first number in valid JSON that fails `isExact`. Returns null at once if nothing matches `MAY_ROUND`. */
+/** Returns the first number in valid JSON that fails `isExact`, or null. Skips JSON that `MAY_ROUND` does not match. */
 export function findInexactNumber(json: string, isExact: (number: string) => boolean): string | null {
   if (MAY_ROUND.test(json)) for (const { number } of numbersIn(json)) if (!isExact(number)) return number;
   return null;

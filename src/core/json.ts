@@ -67,7 +67,7 @@ const LOST: Readonly<Record<string, Fault>> = {
   '[object SharedArrayBuffer]': fault('a SharedArrayBuffer', 'Buffer.from(bytes).toString("base64")'),
 };
 
-/** Why JSON cannot hold the objects with a tag, such as `[object Map]`. Undefined: it can. */
+/** Returns the fault for a type tag such as `[object Map]`, or undefined if the tag has none. */
 export const faultOfTag = (tag: string): Fault | undefined =>
   /Iterator|Generator/.test(tag) ? fault('an iterator', '[...iterator]') : LOST[tag];
 
@@ -120,7 +120,7 @@ export type Payload = string | Uint8Array;
 
 /** V8 stores a string with one byte per character, unless a character lies beyond Latin-1. Then all take two. */
 const TWO_BYTE = /[\u0100-\uffff]/;
-/** `heapBytesOf` does not search texts up to this length, because the fixed overhead of a row covers the error. */
+/** Up to this length, `heapBytesOf` assumes one byte per character. A row's fixed overhead covers the difference. */
 const SHORT_TEXT = 256;
 
 /** The memory that the characters or bytes of a value take. */
@@ -136,7 +136,7 @@ export const parsedStringBytes = (json: string): number => (json.includes('\\u')
 
 /** The estimated overhead of `JSON.parse` in bytes: per array or object, per further item, and per integer key. */
 const PARSED_BYTES = { container: 64, item: 24, integerKey: 320 };
-/** Matches an integer key such as `"34"`, also if escaped. It is costly, because V8 allocates that many array slots. */
+/** Matches an integer key such as `"34"`, also if escaped. V8 allocates 34 array slots for such a key. */
 const INTEGER_KEY = /"(?:\d|\\u003\d){1,10}"\s*:/g;
 
 /**

@@ -44,12 +44,12 @@ export const KNOBS = {
   scannerPageRows: 200,
   /** The number of topics that one step loads through an index. */
   indexPageTopics: 200,
-  /** The number of prefixes whose reads from a remote store begin in one step. A lease call can name 8,000. */
+  /** How many prefixes one step starts to read from a remote store. A lease call can name 8,000. */
   prefixesPerStep: 64,
-  /** Roughly how many prefixes the topics in one decision of an enqueue may have. One call can have 8,000. */
+  /** The approximate limit of topic prefixes in one decision of an enqueue. One call can have 8,000. */
   prefixesPerEnqueue: 2_000,
   /**
-   * When a lease call finds too few ready topics, each feed may make this many parked topics ready. A feed searches one
+   * The most parked topics that one feed unparks when a lease call finds too few ready topics. A feed searches one
    * prefix for parked topics (`prefix-feed.ts`).
    */
   admittedTopics: 20,
@@ -60,8 +60,8 @@ export const KNOBS = {
   /** An enqueue also unparks its topic if this many commits have changed the topic since it was loaded. */
   busyTopicCommits: 10,
   /**
-   * A feed leaves a topic to its next round if the topic entered the index this long after the round began. Otherwise a
-   * stream of new topics with ascending names could keep the round from ever ending.
+   * A feed defers a topic to its next round if the topic entered the index this long after the round began. Otherwise
+   * new topics with ascending names could prolong the round for ever.
    */
   listedLaterMs: 10_000,
   /** The most feeds in the feeder's cache. A feed searches one prefix for parked topics. */
@@ -117,8 +117,8 @@ export const KNOBS = {
    */
   usualLoads: 4,
   /**
-   * After this many loads, a lease call answers with the tasks that it has. One large task makes all reads of its log
-   * short, so a call for 1,000 tasks could otherwise hold its share of the read budget through 250 reads (Q10).
+   * After this many loads, a lease call returns the tasks that it has (Q10). One large task shrinks every read of its
+   * log. A call for 1,000 tasks could then hold its share of the read budget for 250 reads.
    */
   leaseLoads: 8,
   /** If a log has more ids than this between its cursors, the loader yields to the event loop while it reads them. */
@@ -135,14 +135,11 @@ export const KNOBS = {
   /** The maximum number of parked topics whose tasks a server counts for a peer. Each may have to be loaded first. */
   reportedTopics: 16,
   /**
-   * The longest back-off for which a retry stays in its row. With a longer one it moves to the delayed tasks, because
-   * an open task holds up the completion cursor.
+   * The longest back-off for which a retry stays in its row. A longer one makes it a delayed task, because an open task
+   * blocks the completion cursor.
    */
   backoffInPlaceMs: 3_600_000,
-  /**
-   * Roughly how many topics of moved shards one `ReadyTopics.first` removes. It then returns the ready topics found so
-   * far.
-   */
+  /** Roughly how many handed-over topics one `ReadyTopics.first` removes before it returns a partial result. */
   handedOverTopics: 4_000,
   /** The size of the feeder's cache that records, for each selection, whether parked or ready topics go next. */
   selectionBytes: 4 * MIB,
@@ -165,9 +162,9 @@ export const KNOBS = {
    * and commits of callers queue behind these reads. After a failover, many callers return at just that moment.
    */
   backgroundTopics: 8,
-  /** How long the other waiting lease calls stay asleep, while one woken call reads rows or continues a search. */
+  /** How long one woken lease call may read rows or search before the other waiting calls wake. */
   wokenCallMs: 200,
-  /** The delay between telling a peer about a topic's tasks and offering the remaining ones to other calls. */
+  /** After a server tells a peer about a topic's tasks, it waits this long to offer the rest to other calls. */
   peerOfferMs: 50,
   /** The minimum time between two writes of the timer reader's position in a shard. */
   timerPositionMs: 5_000,
@@ -178,7 +175,7 @@ export const KNOBS = {
    * loading more would fill the memory.
    */
   serviceBacklog: 1_000,
-  /** The timer look-ahead starts when the timer reader lags by more than this. Once caught up, it sleeps this long. */
+  /** The timer reader's lag at which the timer look-ahead starts. It is also the look-ahead's idle sleep. */
   lookaheadMs: 250,
   /** The page size of the timer look-ahead, and the size of its sample of due timers. */
   lookaheadRows: 1_000,
@@ -192,8 +189,8 @@ export const KNOBS = {
    */
   lookaheadTopics: 50,
   /**
-   * The completion scanner reads between the cursors of one log at most this often in a pass. So a long log cannot hold
-   * up the pass.
+   * The completion scanner's maximum reads between the cursors of one log in a pass. So a long log cannot stall the
+   * pass.
    */
   scannerReadsPerLog: 5,
   /** The number of topics in which a redrive or a discard works at once. */
@@ -218,8 +215,8 @@ export const KNOBS = {
   /** The number of pages of open tasks that the loader reads at once in a log. */
   parallelPages: 8,
   /**
-   * `Deadlines` pauses after each scan, 1 ms for this many ids: 10 ms for 20,000. That is about as long as the scan
-   * takes, so scans cannot run back to back.
+   * After each scan, `Deadlines` pauses 1 ms per this many ids: 10 ms for 20,000. The pause is about as long as the
+   * scan, so scans cannot run back to back.
    */
   deadlinesPerPauseMs: 2_000,
   /** Lease calls get smaller answers while more bytes of leased rows than this wait to be parsed (Q10). */
@@ -267,11 +264,11 @@ export const KNOBS = {
   recordBytes: MIB,
   /** The most bytes of unwritten rows to copy into a new journal record. With more, commits wait for table writes. */
   carriedBytes: 10 * MIB,
-  /** Content of this size is written straight to the tables. The journal record then holds only a reference. */
+  /** The store writes content from this size up straight to the tables. The journal record holds a reference. */
   largeBytes: 16 * KIB,
   /** If a journal record would exceed `recordBytes`, the store uses this lower threshold instead of `largeBytes`. */
   largeInLargeRecordBytes: KIB,
-  /** Content of this size is written before its commit is sent, so that it delays no other commit. */
+  /** The store writes content from this size up before its commit, so it delays no other commit. */
   writeAheadBytes: 128 * KIB,
   /** The most content that one decision may put into a journal record. It leaves 2 MiB of the record for other data. */
   journaledContentBytes: 10 * MIB,
@@ -282,7 +279,7 @@ export const KNOBS = {
   chunkCharacters: 64 * KIB,
   /** The delay between a partition's change and its write. The write comes earlier if half of the journal is in use. */
   writeBehindMs: 1_000,
-  /** How long a conditional write is retried while Cassandra is unavailable. A commit is then rolled back. */
+  /** How long the store retries a conditional write while Cassandra is unavailable. The commit then rolls back. */
   giveUpMs: 10_000,
   /** Backpressure: the server refuses new tasks while the row buffer holds more than this. */
   unwrittenBytes: 64 * MIB,
@@ -329,18 +326,18 @@ export const KNOBS = {
   bulkProbeMs: 10_000,
   /** How long a server waits to poll a peer again, if the peer answered early and lease calls still wait. */
   repollMs: 250,
-  /** How many topic selections a server still watches after their last lease call. Each uses a connection per peer. */
+  /** The most idle topic selections that a server still watches at its peers. Each uses a connection per peer. */
   idleSelections: 16,
   /** The size of the cache that records which peer to ask next for each selection. */
   rotationBytes: 4 * MIB,
   /**
-   * The maximum number of lease ids that a server caches, to release them if a peer abandons its forwarded lease call.
-   * Leases that were evicted from this cache run out instead.
+   * The most lease ids that a server caches for forwarded lease calls. It releases them if the peer abandons the call.
+   * Evicted leases run out instead.
    */
   handoutLeases: 50_000,
   /** The period at which a server deletes the journals of former servers. */
   journalCleanerMs: 60_000,
-  /** More former servers than this indicate a crash loop, and their journals are deleted sooner. */
+  /** More former servers than this indicate a crash loop. The cleaner then deletes their journals sooner. */
   formerServers: 64,
   /** The number of API keys that the write fence tracks separately. Evicted keys share one minimum epoch. */
   fencedKeys: 100,

@@ -4,7 +4,7 @@
  * the reaper skips a local lease while `isExtensionLate` is true.
  */
 
-/** The period during which a lease stays alive although its extension is late. In milliseconds since 1970. */
+/** The grace period in which the reaper spares a lease whose extension is late. In milliseconds since 1970. */
 export interface Cover {
   readonly from: number;
   readonly until: number;

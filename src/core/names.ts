@@ -91,7 +91,7 @@ export function compareNames(a: string, b: string): number {
   return a.length - b.length;
 }
 
-/** A text that sorts after a name, and before all later names. Names have no control characters. */
+/** A text that sorts between a name and the next one. U+0001 works because names have no control characters. */
 export const afterName = (name: string): string => `${name}\u0001`;
 
 /** Returns the exclusive upper bound of the names below a prefix other than `*`: `crawl0` for `crawl/*`. */

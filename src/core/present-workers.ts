@@ -11,9 +11,8 @@ export interface PresentWorker {
 }
 
 /**
- * Whether `present` has a worker with the same name and at least the same topics. It compares prefixes instead of keys,
- * because a worker may reconnect with a new key. Fewer topics do not count, or one tenant could stand in for a dead
- * worker that all tenants share.
+ * Whether `present` has a worker with this name and at least these topics. It compares prefixes, because a worker may
+ * reconnect with a new key. A subset is not enough: one tenant could then hide the death of a shared worker.
  */
 export const isPresent = (present: readonly PresentWorker[], { worker, prefixes }: PresentWorker): boolean =>
   present.some((other) => other.worker === worker && covers(other.prefixes, prefixes));

@@ -2,7 +2,7 @@
 import { QueueError } from './errors.ts';
 import type { TopicSettings } from './settings.ts';
 
-/** The tasks of a topic that are ready or delayed. */
+/** The count and size of a topic's ready and delayed tasks. */
 export interface Waiting {
   readonly tasks: number;
   readonly bytes: number;

@@ -14,7 +14,7 @@ export interface Runtime {
   soon(call: () => void): void;
 }
 
-/** The largest change of a clock that servers follow at once. A larger one is a jump, which must first be confirmed. */
+/** The largest clock change that a server follows at once. A server must first confirm a larger one (a jump). */
 export const JUMP_MS = 2_000;
 
 export const pause = ({ timer }: Pick<Runtime, 'timer'>, ms: number): Promise<void> =>

@@ -15,7 +15,7 @@ export interface ScheduleDefinition {
   readonly priority: number | null;
   readonly ttlMs: number | null;
   readonly maxAttempts: number | null;
-  /** The maximum lateness of a firing, in milliseconds. `dueFirings` says what happens to older ones. */
+  /** How late the schedule may enqueue a firing, in milliseconds. See `dueFirings` for older ones. */
   readonly catchUpMs: number;
   /** 1 if the schedule is paused, otherwise 0. A resumed schedule does not catch up on the skipped firings. */
   readonly paused: number;
@@ -129,8 +129,8 @@ export interface DueFirings {
 }
 
 /**
- * Selects the due firings that are at most `catchUpMs` late. If there are none, selects the most recent missed firing.
- * @param limit selects no more than this many
+ * Selects the due firings that are at most `catchUpMs` late. If there are none, selects the latest missed firing.
+ * @param limit the most firings to select
  */
 export function dueFirings(
   { firedUpTo, catchUpMs }: Pick<ScheduleRow, 'firedUpTo' | 'catchUpMs'>,
@@ -162,7 +162,7 @@ export function dueFirings(
 /** The assumed maximum clock skew between two servers. */
 const CLOCKS_DIFFER_MS = 60_000;
 
-/** Whether the last firing of a schedule lies in the future. This happens after a fast clock was set back. */
+/** Whether `firedUpTo` is over `CLOCKS_DIFFER_MS` in the future, as after a fast clock is set back. */
 export const isAhead = ({ firedUpTo }: Pick<ScheduleState, 'firedUpTo'>, now: number): boolean =>
   firedUpTo > now + CLOCKS_DIFFER_MS;
 

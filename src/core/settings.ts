@@ -22,8 +22,7 @@ interface Values {
 }
 
 /**
- * The definition of one setting. If its default is null, it needs an `example`. Otherwise it accepts null only if `nullable` is
- * set.
+ * The definition of one setting. A null default requires an `example`. Other settings accept null only if `nullable`.
  */
 type Definition<T extends keyof Values> = { readonly type: T; readonly about: string } & (
   | { readonly default: Values[T]; readonly example?: Values[T]; readonly nullable?: true }
@@ -135,7 +134,7 @@ const UNITS: Partial<Record<keyof Values, string>> = {
 /** Returns the description of a setting with its unit added, for APIs that take plain numbers. */
 export const describeSetting = ({ about, type }: Setting): string => about.replace(/(?= Null: )|$/, UNITS[type] ?? '');
 
-/** Replaces unreadable settings. It pauses the topic, because the lost settings may have had limits. */
+/** The fallback for unreadable settings. It pauses the topic, because the lost ones may have had limits. */
 export const FALLBACK_SETTINGS = { paused: true } as const;
 
 /** Parses the stored settings of a topic or prefix. Null: the text is not a JSON object, or a value is unusable. */

@@ -1,8 +1,8 @@
-/** A search for a caller's text that takes linear time (Q10). */
+/** Substring search in linear time, for any pattern (Q10). */
 
 /**
- * The longest pattern for which V8's `includes` takes linear time. A pattern of 1,000 characters can cost it a thousand
- * comparisons for each character of the text.
+ * The longest pattern for which V8's `includes` takes linear time. With 1,000 characters, it can need 1,000 comparisons
+ * per character of the text.
  */
 const NATIVE_CHARACTERS = 250;
 
@@ -11,7 +11,7 @@ export function includesText(text: string, pattern: string): boolean {
   if (pattern.length <= NATIVE_CHARACTERS) return text.includes(pattern);
   const first = text.indexOf(pattern.slice(0, NATIVE_CHARACTERS));
   if (first < 0) return false;
-  // For each length of a partial match, the length of the longest shorter match that ends at the same place.
+  // The KMP failure function: for each partial match, the length of its longest proper prefix that is also a suffix.
   const fallbacks = new Uint32Array(pattern.length + 1);
   const advance = (matched: number, unit: number): number => {
     let length = matched;

@@ -1,6 +1,6 @@
 /**
- * A transfer window limits the bytes of large rows that are on their way to or from a remote store (Q10). Commits and
- * small reads use the same connections, so each of them would wait behind all such bytes. Tenants take turns.
+ * A transfer window limits the bytes of large rows in flight to or from a remote store (Q10). Without it, commits and
+ * small reads would queue behind those bytes on the same connections. Tenants take turns.
  */
 import { FairSemaphore } from './fair-semaphore.ts';
 import { KNOBS } from './knobs.ts';

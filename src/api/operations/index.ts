@@ -47,7 +47,7 @@ type CallerOptionsArg<Row> = Row extends { body: unknown }
     : OptionsArg<Row>
   : Partial<OptionsArg<Row>>;
 
-/** The optional last argument of an operation with the scope `filter`: the topic prefixes to which the call is restricted. */
+/** The optional last argument of an operation with the scope `filter`: the topic prefixes that the call may use. */
 export type OnlyArg<N extends OperationName> = Table[N] extends { scope: 'filter' } ? [only?: readonly string[]] : [];
 /** The arguments that a caller passes to the method of operation `N`. */
 export type Args<N extends OperationName> = [...Params<Table[N]>, ...CallerOptionsArg<Table[N]>];

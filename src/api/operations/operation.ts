@@ -23,8 +23,8 @@ interface Signature {
   /** Whether a caller may omit the body. */
   readonly optionalBody?: true;
   /**
-   * The schema of the result. If absent, the method returns nothing, and the route answers 204. Over HTTP, it must be
-   * an object with a required field. Clients check that field to tell the server's answer from a proxy's.
+   * The schema of the result. If absent, the method returns nothing, and the route answers 204. An HTTP result must be
+   * an object with a required field. Clients use that field to detect an answer from a proxy.
    */
   readonly output?: Schema;
   /** The error codes specific to this operation, without those that all operations share. */

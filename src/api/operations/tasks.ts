@@ -6,7 +6,7 @@ import { ANY_ROLE, type Operation } from './operation.ts';
 
 type TaskInput = Infer<typeof S.TaskInput>;
 
-/** Whether an enqueue is safe to retry, which requires that deduplication recognises each of its tasks. */
+/** Whether an enqueue is safe to retry: deduplication must recognise each of its tasks. */
 function isDeduplicated(
   _topic: string,
   input: TaskInput | TaskInput[],

@@ -82,7 +82,7 @@ export const Time = builder<number>({
 /** An object whose values are strings. */
 export const Strings = builder<Readonly<Record<string, string>>>({
   type: 'object',
-  // Rejects huge names before Ajv checks the values. Escaping such a name for a value's error would take seconds.
+  // Rejects huge property names first. Ajv would take seconds to escape one in the error for its value.
   propertyNames: { type: 'string', maxLength: METADATA_BYTES },
   additionalProperties: { type: 'string' },
 });

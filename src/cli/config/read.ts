@@ -24,7 +24,7 @@ export class ConfigError extends Error {
   }
 }
 
-/** Reads some settings. @throws ConfigError that names every bad value */
+/** Reads the named settings. @throws ConfigError that lists all bad values */
 export function readSettings<const N extends SettingName>(
   names: readonly N[],
   flags: Flags,
@@ -55,7 +55,7 @@ export function sourceOf(name: SettingName, flags: Flags): string {
   return flags[name] === undefined ? env : `--${flag}`;
 }
 
-/** Whether a flag or the environment gives a setting. */
+/** Whether a flag or the environment sets a setting. */
 export const isGiven = (name: SettingName, flags: Flags, env: Environment): boolean =>
   flags[name] !== undefined || env[SETTINGS[name].env] !== undefined;
 
@@ -113,7 +113,7 @@ const CREDENTIAL_OF = {
   tlsVerifyHost: 'cassandraTlsVerifyHost',
 } as const satisfies Readonly<Record<keyof CassandraCredentials, (typeof CASSANDRA_SETTINGS)[number]>>;
 
-/** Reads the server's settings, and checks that they go together. @throws ConfigError */
+/** Reads the server's settings, and checks them for conflicts. @throws ConfigError */
 export function readServerSettings(flags: Flags, env: Environment): Values<(typeof SERVER_SETTINGS)[number]> {
   const values = readSettings(SERVER_SETTINGS, flags, env);
   if (values.maxStoreBytes !== null && values.store.kind !== 'sqlite') {

@@ -222,7 +222,7 @@ export type SettingName = keyof typeof SETTINGS;
 export type ValueOf<N extends SettingName> = (typeof SETTINGS)[N] extends Setting<infer T> ? T : never;
 export type Values<N extends SettingName> = { readonly [K in N]: ValueOf<K> };
 
-/** Flags as the command line gave them: text, or true where a flag takes no value. */
+/** The raw flags of the command line: text, or true for a switch. */
 export type Flags = { readonly [K in SettingName]?: string | boolean | undefined };
 export type Environment = Readonly<Record<string, string | undefined>>;
 

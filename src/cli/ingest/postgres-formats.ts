@@ -5,7 +5,7 @@
 
 export interface Format {
   accepts(text: string): boolean;
-  /** What to send instead of a text that is not accepted. */
+  /** An example of an accepted text, for errors. */
   readonly example: string;
 }
 
@@ -68,7 +68,7 @@ function rangeOf({ example, accepts }: Format): Format {
 /**
  * The formats, keyed by a type's output function, such as `date_out`. A domain shares that function with its base type,
  * so it gets the same format. A range has a key such as `range date_out`.
- * @param hasDateOrder whether the user has said if the day or the month comes first
+ * @param hasDateOrder whether the connection string sets `datestyle` to DMY or MDY
  */
 export function formatsByOutput(hasDateOrder: boolean): ReadonlyMap<string, Format> {
   const time = hasDateOrder

@@ -1,4 +1,4 @@
-/** `ebbmark ingest` puts a pipeline together from its settings, and runs it. */
+/** `ebbmark ingest` builds a pipeline from its settings, and runs it. */
 import { invalid } from '../../core/errors.ts';
 import { count } from '../../core/text.ts';
 import {

@@ -40,7 +40,7 @@ async function sqliteTable(path: string, layout: Layout): Promise<Table<Database
   const database = new (await import('better-sqlite3')).default(path);
   database.pragma('journal_mode = WAL');
   database.pragma('synchronous = FULL');
-  // Lists the columns and their types. ANY in a STRICT table is listed as no type, because it converts no value.
+  // Lists the columns and their types. ANY in a STRICT table converts no value, so it counts as untyped.
   const columns = database
     .prepare<[string], [string, string]>(
       `SELECT c.name, iif(t.strict AND c.type = 'ANY', '', c.type)
@@ -72,8 +72,8 @@ async function sqliteTable(path: string, layout: Layout): Promise<Table<Database
 const NUMBER = /^[+-]?(?:\d+(?:\.\d*)?|\.\d+)(?:[eE][+-]?\d+)?$/;
 
 /**
- * Matches column types that are meant for numbers, where `007` may become 7. SQLite makes the same conversion for
- * unknown types, such as STRING or UUID. In those columns, `sqliteValue` refuses text that the conversion would alter.
+ * Matches numeric column types, where `007` may become 7. SQLite also converts text in columns of unknown types, such
+ * as STRING or UUID. There, `sqliteValue` refuses text that the conversion would alter.
  */
 const NUMBER_TYPE =
   /\b(?:(?:U|TINY|SMALL|MEDIUM|BIG)?INT(?:EGER)?|REAL|FLOAT|DOUBLE|NUM(?:ERIC|BER)?|DEC(?:IMAL)?|BOOL(?:EAN)?|MONEY)\d*\b/i;
@@ -114,7 +114,7 @@ function sqliteValue(value: unknown, type: SqliteType, isCsv: boolean): unknown 
   const isNumeric = type.affinity !== 'BLOB';
   if (typeof value === 'boolean') return BigInt(value);
   if (isCsv && isNumeric && text === '') return null;
-  // Returns text that SQLite will not take for a number. SQLite's test ignores outer white space, and stops at a NUL.
+  // Non-numeric text passes unchanged. SQLite's test for a number trims white space, and stops at a NUL.
   if (!isNumber && !(isNumeric && NUMBER.test(text.split('\0', 1)[0]!.trim()))) return text;
   if (text.includes('\0') || (!isNumber && !type.isForNumbers && String(numberOf(text, type)) !== text)) {
     throw new UnrecoverableError(`SQLite would make a number of ${show(text)}; use the type TEXT, not ${type.name}`);
@@ -128,8 +128,7 @@ function numberOf(text: string, type: SqliteType): bigint | number {
   if (!isReal && number.length <= 20 && isInteger(number) && BigInt.asIntN(64, BigInt(number)) === BigInt(number))
     return BigInt(number);
   const float = Number(number);
-  // Detects a large whole float whose digits would change when SQLite converts it to an integer, as numeric columns
-  // other than REAL do.
+  // Numeric columns other than REAL convert a whole float to an integer. This detects if that would change its digits.
   const changes = !isReal && Number.isInteger(float) && Math.abs(float) < 2 ** 63 && `${BigInt(float)}` !== `${float}`;
   if (!changes && (isReal ? fitsFloat : keepsDigits)(number.replace(/^\+/, ''))) return float;
   throw new UnrecoverableError(`SQLite would round ${show(text)}; use a column of the type TEXT`);

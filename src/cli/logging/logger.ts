@@ -12,7 +12,7 @@ export interface ProgramLog {
   dropped(): number;
   /** Resolves when all lines are written, or after `ms`. */
   flush(ms: number): Promise<void>;
-  /** Prints the start-up banner. Returns false and prints nothing if the output is no terminal, or `info` is disabled. */
+  /** Prints the start-up banner on a terminal, if `info` is enabled. Returns whether it did. */
   greet(text: string): boolean;
 }
 

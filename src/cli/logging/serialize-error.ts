@@ -63,7 +63,7 @@ function textOf(error: Error): string {
 /** Extracts the stack frames. It skips the message first, because its lines could look like frames. */
 function framesOf({ stack = '', message }: Error): string {
   const at = stack.indexOf(message);
-  // The message was changed after the stack was captured. Omits the stack, because the old message cannot be removed from it.
+  // Omits the stack if the message has changed since its capture. The stack would leak the old message.
   if (at === -1) return '';
   const lines = stack.slice(at + message.length).split('\n');
   return lines.filter((line) => /^\s+at /.test(line)).join('\n');

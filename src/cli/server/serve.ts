@@ -192,8 +192,8 @@ export async function serve(flags: Flags, env: Environment): Promise<void> {
 }
 
 /**
- * Lets SIGTERM and SIGINT end a server that is still starting. Process 1 of a container would ignore them, because the
- * kernel gives it no default actions.
+ * Lets SIGTERM and SIGINT end a server that is still starting. As PID 1 of a container it would ignore them, because
+ * the kernel gives PID 1 no default actions.
  * @returns a function that removes the handlers
  */
 function exitOnSignalsAsInit(): () => void {
@@ -205,7 +205,7 @@ function exitOnSignalsAsInit(): () => void {
   };
 }
 
-/** Warns about memory settings that conflict with the machine, or with each other. */
+/** Returns warnings for memory settings that conflict with the machine or each other. */
 function memoryWarnings(
   { maxMemoryBytes, maxBodyBytes }: { readonly maxMemoryBytes: number; readonly maxBodyBytes: number },
   isGiven: boolean,
@@ -298,6 +298,6 @@ function isServerOf(store: StoreAddress, port: number): boolean {
   return record !== null && Number(new URL(record.url).port) === port;
 }
 
-/** The absolute path of a store that this start will create; null if it exists. */
+/** The absolute path of the SQLite file that this start will create, or else null. */
 const newFileOf = (store: StoreAddress): string | null =>
   store.kind === 'sqlite' && store.path !== ':memory:' && !existsSync(store.path) ? resolve(store.path) : null;
