@@ -27,6 +27,22 @@ test('a named topic that is always parked leaves turns for a prefix', async () =
   expect(new Set(await work(queue, 4, { topics: ['mail', 'orders/*'] })).size).toBe(2);
 });
 
+test.each([0, 1])(
+  'a limited topic gets turns between calls that only prefetch, after %d other calls',
+  async (calls) => {
+    const server = await started();
+    await fill(server.queue, namesOf('c/', 600), 3);
+    const queue = await restart(server, { topicBytes: 100_000 });
+    await work(queue, calls, { topics: ['c/*'] });
+    await queue.configure('c/zzz', { maxInFlight: 5 });
+    await fill(queue, ['c/zzz'], 3);
+    const served: string[] = [];
+    for (let pair = 0; pair < 40; pair++)
+      for (const max of [3, 2]) served.push(...(await work(queue, 1, { topics: ['c/*'], max, ahead: 2 })));
+    expect(served.filter((topic) => topic === 'c/zzz')).toHaveLength(3);
+  },
+);
+
 test('selections with the same hash keep their places over restarts, and replace those of unused ones', async () => {
   setKnobs({ roundSets: 1, roundsPerSet: 2 });
   const server = await started(NO_ROOM);

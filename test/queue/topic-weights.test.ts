@@ -1,6 +1,6 @@
 /** Tests how leases are divided: among topics by weight, and among tiers by share. */
 import { describe, expect } from 'vitest';
-import type { LeasedTask, Queue } from '../../src/api/queue.ts';
+import type { LeasedTask, LeaseRequest, Queue } from '../../src/api/queue.ts';
 import { ackAll, tasksOf, testQueue } from '../support/queue.ts';
 import { test } from './fixtures.ts';
 
@@ -113,6 +113,19 @@ describe('tierShare', () => {
       expect([9, 5]).toContain(task!.priority);
     }
   });
+});
+
+test('workers take turns at a limited topic, also if only one of them names it', async ({ queue, env }) => {
+  await queue.configure('m/t', { minIntervalMs: 1_000 });
+  for (const priority of [9, 0]) await queue.enqueue('m/t', tasksOf(30, { priority }));
+  const tasks: LeasedTask[] = [];
+  const work = async (request: LeaseRequest): Promise<void> => {
+    while (tasks.length < 20) tasks.push(...(await queue.lease({ waitMs: 5_000, ...request })));
+  };
+  const working = [work({ topics: ['m/*'] }), work({ topics: ['m/t'], priorities: [0] })];
+  for (let second = 0; second < 30; second++) await env.advance(1_000);
+  await Promise.all(working);
+  expect(countsOf(tasks, ({ priority }) => priority).get(9)).toBeGreaterThanOrEqual(9);
 });
 
 describe('buckets', () => {

@@ -124,7 +124,9 @@ export class Feeder {
     const feeds = shards.areAllLoaded ? [] : this.#feedsOfTiers(selection);
     if (feeds.length === 0) return named.length === 0 ? ready : [...ready, ...named].sort(byLastLease).slice(0, count);
     const inLine = this.#frontOfLines(feeds, selection, count);
-    const name = [...feeds.map((feed) => feed.name), ...(selection.names ?? [])].join('\n');
+    // Calls that only prefetch count separately. If they alternated with the others, those would always get one order.
+    const kind = selection.ahead >= selection.max ? 'ahead' : '';
+    const name = [kind, ...feeds.map((feed) => feed.name), ...(selection.names ?? [])].join('\n');
     // The counter for a new list of topic names starts at a hash. If it started at 0, a worker that names different
     // topics in each call would always get the parked topics first.
     const call = this.#calls.get(name) ?? (selection.names?.length ? fnv1a(name) : 0);

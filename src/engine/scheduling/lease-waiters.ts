@@ -67,7 +67,9 @@ const ALL_WOKEN = 1 << TIERS;
 
 export class LeaseWaiters {
   isStopped = false;
-  readonly #all = new Set<Waiter>();
+  /** Maps each waiter to its position in the order of arrival. */
+  readonly #all = new Map<Waiter, number>();
+  #arrivals = 0;
   readonly #byName = new Map<string, Set<Waiter>>();
   readonly #byPrefix = new PrefixIndex<Waiter>();
   /** Maps each woken waiter to the topic that has woken it. */
@@ -100,11 +102,11 @@ export class LeaseWaiters {
   }
 
   [Symbol.iterator](): IterableIterator<Waiter> {
-    return this.#all.values();
+    return this.#all.keys();
   }
 
   add(waiter: Waiter): void {
-    this.#all.add(waiter);
+    this.#all.set(waiter, ++this.#arrivals);
     this.#askedTiers.clear();
     this.#exhausted.clear();
     for (const name of waiter.request.names ?? []) addTo(this.#byName, name, waiter);
@@ -153,6 +155,8 @@ export class LeaseWaiters {
     }
     const tiers = topic.readyTiers;
     const groups = this.#unexhaustedGroupsOf(topic.name, tiers);
+    // The group that has waited longest comes first. Otherwise one group would get all leases that a limit allows.
+    groups.sort(([a], [b]) => this.#all.get(a!)! - this.#all.get(b!)!);
     let left = ready;
     for (const isPeer of [false, true]) {
       for (const group of groups)
@@ -168,7 +172,7 @@ export class LeaseWaiters {
   }
 
   wakeAll(isAffected: (request: CheckedLease) => boolean = () => true): void {
-    for (const waiter of this.#all) if (isAffected(waiter.request)) this.#wake(waiter, this.#woken.get(waiter) ?? null);
+    for (const waiter of this) if (isAffected(waiter.request)) this.#wake(waiter, this.#woken.get(waiter) ?? null);
   }
 
   /** Wakes all waiters that select a topic. Unlike `offer`, it does not need a resident topic. */
@@ -195,7 +199,7 @@ export class LeaseWaiters {
   /** Removes all waiters. Waiters that are added later are removed at once. */
   stop(): void {
     this.isStopped = true;
-    for (const waiter of this.#all) this.remove(waiter);
+    for (const waiter of this) this.remove(waiter);
   }
 
   /**
@@ -272,7 +276,7 @@ export class LeaseWaiters {
   }
 
   /** Returns the groups that select a topic, and may have a waiter to wake for one of these bits of `#exhausted`. */
-  #unexhaustedGroupsOf(topic: string, bits: number): readonly Group[] {
+  #unexhaustedGroupsOf(topic: string, bits: number): Group[] {
     return this.#groupsOf(topic).filter((group) => (bits & ~(this.#exhausted.get(group) ?? 0)) !== 0);
   }
 
