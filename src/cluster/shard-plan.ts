@@ -29,6 +29,7 @@ export function plan(
   const counts = new Map(owners.map((name) => [name, 0]));
   for (const { owner } of shards) if (counts.has(owner!)) counts.set(owner!, counts.get(owner!)! + 1);
   const leastLoaded = () => [...counts].reduce((a, b) => (b[1] < a[1] ? b : a));
+  const mostLoaded = () => [...counts].reduce((a, b) => (b[1] > a[1] ? b : a));
   // An eligible owner gives no shards away until all shards have an owner. An ineligible server (for example, after a
   // network cut) skips this branch, so a stuck failover cannot block its hand-overs.
   if (free.length > 0 && owners.includes(self)) {
@@ -43,16 +44,16 @@ export function plan(
   }
   const give = new Map<string, number[]>();
   // Shard 0 goes last, because its move also interrupts schedules, API keys and the settings of prefixes.
-  for (const { shard, owner } of shards.toReversed()) {
-    if (owner !== self) continue;
-    const [recipient, least] = leastLoaded();
+  const movable = shards.filter(({ shard, owner }) => owner === self && mayGive(shard));
+  // Counts the moves of the other servers too. Otherwise each would give a new server half of its shards.
+  while (movable.length > 0) {
     // A server without an address is not in `counts`. It counts as overloaded, and so gives all its shards away.
-    const own = counts.get(self) ?? Number.POSITIVE_INFINITY;
-    if (own <= least + 1) break;
-    if (!mayGive(shard)) continue;
-    if (counts.has(self)) counts.set(self, own - 1);
+    const [giver, most] = counts.has(self) ? mostLoaded() : [self, Number.POSITIVE_INFINITY];
+    const [recipient, least] = leastLoaded();
+    if (most <= least + 1) break;
+    if (counts.has(giver)) counts.set(giver, most - 1);
     counts.set(recipient, least + 1);
-    give.set(recipient, [...(give.get(recipient) ?? []), shard]);
+    if (giver === self) give.set(recipient, [...(give.get(recipient) ?? []), movable.pop()!.shard]);
   }
   return { take: [], give };
 }

@@ -47,6 +47,12 @@ describe('shard plans', () => {
     expect(countsOf(four)).toEqual({ a: 8, b: 8, c: 8, d: 8 });
   });
 
+  it('give a new server only its share, also if all plan at once', () => {
+    const alive = [...'abcdefghi'].map((name) => server(name));
+    const shards = held(...Array.from({ length: 32 }, (_, shard) => alive[shard % 8]!.name));
+    expect(alive.flatMap(({ name }) => plan(name, shards, alive).give.get('i') ?? [])).toHaveLength(3);
+  });
+
   it('leave shard 0 with its owner when servers join', () => {
     const servers = ['a', 'b', 'c'].map((name) => server(name));
     expect(settle(held('c', 'c', 'c'), servers)[0]).toBe('c');
