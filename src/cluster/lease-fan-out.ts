@@ -174,7 +174,13 @@ export class LeaseFanOut {
     const sources = isHere ? [here, ...others] : others;
     if (request.order === 'priority' && sources.filter(Boolean).length > 1)
       return this.#takeByTier(round, sources, request);
-    for (const source of this.#rotate(round, sources)) if (await this.#takeFrom(round, source, request)) return;
+    let order = this.#rotate(round, sources);
+    while (order.length > 0 && !(await this.#takeFrom(round, order[0]!, request))) {
+      const rest = order.slice(1);
+      // The first server with tasks uses a turn of its own. Otherwise it would also get those of the empty ones before it.
+      const unasked = sources.map((source) => rest.find((other) => other === source) ?? null);
+      order = round.tasks.length > 0 ? rest : this.#rotate(round, unasked);
+    }
   }
 
   /** Orders the sources for one round, beginning with the source whose turn it is. Then advances the rotation. */

@@ -134,7 +134,8 @@ export class Watch {
     if (signal.aborted) return;
     this.#failures = counts === null ? this.#failures + 1 : 0;
     const ready = counts?.reduce((sum, count) => sum + count, 0) ?? 0;
-    this.#reported = ready > 0 ? ready : Number.POSITIVE_INFINITY;
+    // The peer stops counting at `LEASE_TASKS`, so that report says nothing about when its tasks will run out.
+    this.#reported = ready > 0 && ready < LEASE_TASKS ? ready : Number.POSITIVE_INFINITY;
     for (const wake of [...this.#wakes].slice(0, ready)) {
       this.#wakes.delete(wake);
       wake();

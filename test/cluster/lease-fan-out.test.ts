@@ -73,6 +73,30 @@ test('a call with tasks answers early in their lease, and releases the tasks tha
   expect(await peer.lease()).toMatchObject([{ payload: 'late', attempt: 1 }]);
 });
 
+test('an empty server gives its turns to no particular peer', async () => {
+  const { peer, source, sources, lease } = await twoServers();
+  sources.others = ['b', 'c'].map((name) => ({
+    ...{ ...source, name },
+    lease: (request) => peer.lease({ ...request, topics: [name] }),
+  }));
+  for (const { name } of sources.others) await peer.enqueue(name, tasksOf(30));
+  for (let call = 0; call < 30; call++) await lease({});
+  for (const { name } of sources.others) expect((await peer.topic(name)).counts.leased).toBe(15);
+});
+
+test('leases by priority pass over no part of a long urgent backlog at a peer', async () => {
+  const { here, peer, source, lease } = await twoServers();
+  const request = { order: 'priority', max: 500, waitMs: 20_000 } as const;
+  const first = lease(request);
+  await Promise.all([1, 2, 3].map(() => peer.enqueue('urgent', tasksOf(1_000, { priority: 9 }))));
+  const tasks = [...(await first)];
+  await here.enqueue('other', tasksOf(1_000, { priority: 0 }));
+  // Further reports are slow.
+  source.ready = () => new Promise(() => {});
+  for (let call = 0; call < 4; call++) tasks.push(...(await lease(request)));
+  expect(new Set(tasks.map(({ topic }) => topic))).toEqual(new Set(['urgent']));
+});
+
 test('leases by priority keep the limits for each topic', async () => {
   const { peer, lease } = await twoServers();
   await peer.configure('ordered', { ordered: true });
