@@ -6,6 +6,7 @@ import { resolve } from 'node:path';
 import closeWithGrace from 'close-with-grace';
 import { systemEnvironment } from '../../api/environment.ts';
 import type { Keyring } from '../../api/keys.ts';
+import { MAX_PAYLOAD_BYTES } from '../../core/bounds.ts';
 import { QueueError } from '../../core/errors.ts';
 import type { HttpLogger } from '../../http/app.ts';
 import { inputShareOf } from '../../http/overload/budgets.ts';
@@ -113,7 +114,7 @@ export async function serve(flags: Flags, env: Environment): Promise<void> {
     else if (settings.requireKeys === 'auto' && !settings.allowPublic) await mustHaveNoKey(queue, options.store, log);
     server = await createServer(queue, {
       // Raises the body limit to fit the largest payload, which base64 makes a third larger.
-      maxBodyBytes: Math.max(settings.maxBodyBytes, 1.5 * (settings.maxPayloadBytes ?? 0)),
+      maxBodyBytes: Math.max(settings.maxBodyBytes, 1.5 * (settings.maxPayloadBytes ?? MAX_PAYLOAD_BYTES.default)),
       budgets: {
         memoryBytes: settings.maxMemoryBytes,
         tasks: settings.maxTasks,
