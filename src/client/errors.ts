@@ -161,3 +161,10 @@ export const isLeaseLost = (code: string): boolean => code === 'lease-lost' || c
 /** Converts the result of a rejected settlement into an error. */
 export const refusalOf = ({ code, detail }: { readonly code: string; readonly detail: string }): QueueError =>
   new QueueError(code as ErrorCode, detail);
+
+const FROM_PROXY = 'A proxy in front of ';
+
+/** The error for a call that a proxy has refused. @param what the address, and the proxy's answer */
+export const proxyRefusal = (code: ErrorCode, what: string): QueueError => new QueueError(code, FROM_PROXY + what);
+
+export const isProxyRefusal = ({ detail }: Pick<QueueError, 'detail'>): boolean => detail.startsWith(FROM_PROXY);

@@ -39,7 +39,7 @@ import type { TlsSource } from '../core/tls.ts';
 import { fromWire, toWire } from '../core/wire.ts';
 import type { Status } from '../http/observability/status-page.ts';
 import { trueWithin } from './abort.ts';
-import { ConnectionError } from './errors.ts';
+import { ConnectionError, proxyRefusal } from './errors.ts';
 import { type HttpAnswer, type HttpCall, HttpTransport, type PlainRoute } from './http-transport.ts';
 
 /** The calls that a queue in this process and a remote queue have in common. */
@@ -263,8 +263,7 @@ export class HttpQueue extends classWith<Methods, Derived>(DERIVED) implements Q
   #foreign(status: number, refusals = PROXY_REFUSALS): Error {
     const { url } = this.#transport;
     const code = refusals[status];
-    if (code !== undefined)
-      return new QueueError(code, `A proxy in front of ${url} answered ${status} ${STATUS_CODES[status]}`);
+    if (code !== undefined) return proxyRefusal(code, `${url} answered ${status} ${STATUS_CODES[status]}`);
     const advice = status >= 502 && status <= 504 ? 'a proxy may have no server behind it' : 'check the address';
     return new ConnectionError(url, `answered ${status}, but not like an Ebbmark server; ${advice}`);
   }

@@ -13,6 +13,7 @@ import type { EnqueueResult, TaskInput } from '../api/queue.ts';
 import { AdaptiveLimit } from '../client/adaptive-limit.ts';
 import type { Backend } from '../client/backend.ts';
 import type { Connection } from '../client/connection.ts';
+import { isProxyRefusal } from '../client/errors.ts';
 import { ENQUEUE_TASKS } from '../core/bounds.ts';
 import { QueueError, textOfError } from '../core/errors.ts';
 import { groupBy } from '../core/group-by.ts';
@@ -46,6 +47,9 @@ const PERMANENT_CODES: ReadonlySet<string> = new Set([
   'body-too-large',
 ]);
 const FULL_CODES: ReadonlySet<string> = new Set(['topic-full', 'store-full']);
+/** A proxy's 400 is not permanent: a wrong setting of the proxy can make it refuse all tasks. */
+const isPermanent = (refusal: Extract<EnqueueResult, { id: null }>): boolean =>
+  PERMANENT_CODES.has(refusal.code) && !(refusal.code === 'invalid-input' && isProxyRefusal(refusal));
 /** Error codes after which a smaller call may succeed, because one task or the call's size may be the cause. */
 const SPLITTABLE_CODES: ReadonlySet<string> = new Set(['invalid-input', 'payload-too-large', 'body-too-large']);
 
@@ -161,7 +165,7 @@ export class Relay {
     for (const [index, result] of results.entries()) {
       if (result.id !== null) continue;
       const reason = `${result.code}: ${result.detail}`;
-      if (!PERMANENT_CODES.has(result.code)) {
+      if (!isPermanent(result)) {
         if (!FULL_CODES.has(result.code))
           this.#report(new Error(`the queue refuses tasks of the topic ${topic}: ${reason}`));
         this.#blocked.add(topic);

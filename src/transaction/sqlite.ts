@@ -59,7 +59,7 @@ export function transaction<R>(database: SqliteDatabase, work: () => R | Promise
     return answer;
   };
   const rollBack = (error: unknown): never => {
-    if (database.inTransaction) database.exec('ROLLBACK');
+    rollBackWhenFree(database);
     throw error;
   };
   try {
@@ -67,6 +67,21 @@ export function transaction<R>(database: SqliteDatabase, work: () => R | Promise
     return answer instanceof Promise ? answer.then(commit).catch(rollBack) : commit(answer);
   } catch (error) {
     return rollBack(error);
+  }
+}
+
+/** How soon a rollback is tried again. */
+const ROLLBACK_RETRY_MS = 1;
+
+/**
+ * Rolls back the open transaction, and ends its `WriteLock`. Both fail while other code has an open iterator on the
+ * connection. Without a retry, the connection would stay read-only, and keep the file locked.
+ */
+function rollBackWhenFree(database: SqliteDatabase): void {
+  try {
+    if (database.inTransaction) database.exec('PRAGMA query_only = OFF; ROLLBACK');
+  } catch {
+    setTimeout(rollBackWhenFree, ROLLBACK_RETRY_MS, database).unref();
   }
 }
 

@@ -1,3 +1,4 @@
+import { createServer } from 'node:http';
 import { join } from 'node:path';
 import { setTimeout as latency, setImmediate as nextTurn } from 'node:timers/promises';
 import Database from 'better-sqlite3';
@@ -5,6 +6,7 @@ import { describe, expect, onTestFinished, test } from 'vitest';
 import type { TaskInput } from '../../src/index.ts';
 import { Outbox, sqlite } from '../../src/outbox/index.ts';
 import { lend, transaction } from '../../src/transaction/sqlite.ts';
+import { listen } from '../support/listen.ts';
 import { memoryQueue } from '../support/memory-queue.ts';
 import { tempDir } from '../support/temp.ts';
 import { outboxTests, relay } from './outbox.ts';
@@ -142,4 +144,33 @@ test('the database of a statement is the handle, which ends with its transaction
     }),
   );
   expect(() => statement.database.exec('SELECT 1')).toThrow('the transaction has ended');
+});
+
+test("another caller's open iterator only postpones the rollback of a handler", async () => {
+  const { database, outbox } = await start();
+  const rows = database.prepare('VALUES (1), (2)');
+  let iterator: Iterator<unknown> | undefined;
+  const handle = outbox.once(async (_task, open) => {
+    open.exec("INSERT INTO notes VALUES ('handler')");
+    await nextTurn();
+    iterator = rows.iterate();
+    await nextTurn();
+  });
+  await expect(handle({ topic: 'orders', id: '1' })).rejects.toThrow('busy');
+  iterator!.return!();
+  await expect.poll(() => database.inTransaction).toBe(false);
+  database.exec("INSERT INTO notes VALUES ('later')");
+  expect(database.prepare('SELECT word FROM notes').pluck().all()).toEqual(['later']);
+});
+
+test('a task waits in the outbox while a proxy answers 400', async () => {
+  const { database, outbox } = await start();
+  const proxy = createServer((_request, response) => response.writeHead(400).end('<html>'));
+  const { errors, end } = relay(outbox, (await listen(proxy)).url);
+  await outbox.publish(database, 'mail', 1);
+  await expect.poll(() => errors.length).toBeGreaterThan(0);
+  await end();
+  const queue = await memoryQueue();
+  relay(outbox, queue);
+  expect(await queue.lease({ waitMs: 10_000 })).toMatchObject([{ payload: 1 }]);
 });
