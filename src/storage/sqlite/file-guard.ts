@@ -44,6 +44,8 @@ export class FileGuard {
   /** Call it before the file is closed. */
   stop(): void {
     clearInterval(this.#timer);
+    // Tries the checkpoint once more, because the disk may have been full.
+    this.#hasCheckpointed = false;
     if (this.#check() !== null) this.#leavePath(false);
   }
 

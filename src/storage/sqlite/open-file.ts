@@ -119,7 +119,7 @@ export function openFile(path: string, mayCreate = true): OpenFile {
 }
 
 /** The name that `setWalAside` gives a store's WAL. */
-const orphanOf = (file: string): string => `${file}-wal.orphaned`;
+export const orphanOf = (file: string): string => `${file}-wal.orphaned`;
 
 /** Refuses a store beside an orphaned WAL. Only the operator knows whether the WAL's commits belong to this file. */
 function assertNoOrphan(file: string): void {

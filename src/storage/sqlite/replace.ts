@@ -25,7 +25,7 @@ import { copyFile, partialOf, rename, sync } from './atomic-file.ts';
 import type { Compaction, CopyOptions, StagedStore } from './backup-types.ts';
 import { checkCopy } from './check-copy.ts';
 import { inUse, isBusy, storeError } from './driver-errors.ts';
-import { BUSY_MS, checkFileName, hasWal, openFile } from './open-file.ts';
+import { BUSY_MS, checkFileName, hasWal, openFile, orphanOf } from './open-file.ts';
 
 /**
  * Copies a backup next to the store that it will replace, and checks it.
@@ -46,9 +46,10 @@ export async function stageSqliteStore(from: string, to: string, options: CopyOp
     );
   // An idle server has an empty WAL.
   if (existsSync(`${realpathSync(source)}-wal`)) assertUnused(source);
-  const hasOldStore = existsSync(target) || hasWal(target);
+  const hasOldStore = existsSync(target) || hasWal(target) || existsSync(orphanOf(target));
   if (hasOldStore && options.overwrite !== true)
     throw new StoreUnavailableError(`${target} already exists. --force moves it aside and restores`);
+  if (existsSync(orphanOf(target))) renameSync(orphanOf(target), orphanOf(aside(target)));
   // Tests the lock before the long copy, because a running server is the most likely obstacle.
   if (existsSync(target)) lockOld(target).release();
   const path = partialOf(target);

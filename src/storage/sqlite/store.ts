@@ -216,6 +216,8 @@ export class SqliteStore implements AuditableStore, Writes {
 
   async close(): Promise<void> {
     if (!this.#db.open) return;
+    // Replaces a lost or orphaned WAL, which would otherwise hold up the next start.
+    this.#guarded(() => this.#prepareWrite()).catch(() => {});
     this.#guard.stop();
     // Flushes the journal. If that fails, the next start replays it.
     if (!this.#journal.isEmpty) this.#guarded(() => this.#write([], [])).catch(() => {});

@@ -1,9 +1,10 @@
 /** The store file is deleted, moved or replaced while a queue has it open. */
-import { copyFileSync, renameSync, rmSync } from 'node:fs';
+import { copyFileSync, existsSync, renameSync, rmSync } from 'node:fs';
 import { expect, it, onTestFinished } from 'vitest';
 import { systemEnvironment } from '../../../src/api/environment.ts';
 import { silentLogger } from '../../../src/api/logger.ts';
 import { EngineQueue } from '../../../src/engine/queue.ts';
+import { stageSqliteStore } from '../../../src/storage/sqlite/replace.ts';
 import { eventually } from '../../http/support/server.ts';
 import { tempFile } from '../../support/temp.ts';
 import { fill, idsOf } from './fill.ts';
@@ -66,6 +67,20 @@ it('opens no copy of a replaced file until the operator has decided on its log',
   expect(() => opened(path)).toThrow(/was replaced while it was open.*rename that log/);
   renameSync(`${path}-wal.orphaned`, `${path}-wal`);
   expect(await idsOf(opened(path))).toEqual([0, 1, 2]);
+});
+
+it.each(['a restore', 'the return of the file'])('opens again after %s, although its log was orphaned', async (how) => {
+  const [path, backup] = [tempFile(), tempFile()];
+  await opened(backup).close();
+  const store = opened(path);
+  await fill(store, 0, 2);
+  renameSync(path, `${path}.aside`);
+  copyFileSync(backup, path);
+  await eventually(() => existsSync(`${path}-wal.orphaned`));
+  if (how !== 'a restore') renameSync(`${path}.aside`, path);
+  await store.close();
+  if (how === 'a restore') (await stageSqliteStore(backup, path, { overwrite: true })).install();
+  expect(await idsOf(opened(path))).toEqual(how === 'a restore' ? [] : [0, 1]);
 });
 
 it('replaces a deleted log, so that a crash loses no commit', async () => {
