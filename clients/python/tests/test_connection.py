@@ -183,7 +183,7 @@ def test_many_waits_share_a_few_connections(server: Server, proxy: Proxy, topic:
                 task = await worker.subscriber(topic).next_task()
                 await task.success(task.payload)
             assert await results == list(range(100))
-            assert proxy.accepted() <= 8 + 8, "the first look of each wait is an ordinary call"
+            assert proxy.accepted() <= 16 + 8, "the first look of each wait is an ordinary call"
 
     asyncio.run(main())
 

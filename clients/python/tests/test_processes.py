@@ -192,7 +192,7 @@ def test_waits_for_results_survive_a_restart() -> None:
         publisher = client.publisher()
         tasks = list(pool.map(lambda number: publisher.publish(topic, number), range(count)))
         results = [pool.submit(task.result) for task in tasks]
-        eventually(lambda: server.connections() > 8)
+        eventually(lambda: server.connections() > 16)
         server.stop()
         server.start()
         threading.Thread(target=client.subscriber(topic).run, args=(lambda task: task.payload, 32)).start()

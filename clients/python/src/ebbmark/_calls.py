@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-_LONG_POLLS = 8
+_LONG_POLLS = 16
 """Each long poll takes a connection, and a server has 1,024 for all clients. Further waits take turns."""
 _LONG_POLL_SECONDS = 20.0
 _ROUND_SECONDS = 0.25

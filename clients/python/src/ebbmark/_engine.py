@@ -322,4 +322,5 @@ def _at_exit() -> None:
 
 atexit.register(_at_exit)
 if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_after_fork)
+    # `before` forgets the engine of a grandparent, whose descriptors this process may have reused.
+    os.register_at_fork(before=notice_fork, after_in_child=_after_fork)

@@ -1,7 +1,8 @@
 """A job is a call that a handler has passed to an executor, through `asyncio.to_thread` or `run_in_executor`.
 
 Cancelling a handler does not stop its running job. So the job keeps the handler's slot, and can count as hung.
-asyncio does not tell when such a job ends, so this module wraps the event loop's `run_in_executor`.
+asyncio does not tell when such a job ends, so this module wraps the event loop's `run_in_executor`. A call that
+names its executor goes straight to that executor. The jobs of asyncio tasks that a handler starts count as its own.
 """
 
 from __future__ import annotations
