@@ -44,16 +44,21 @@ export function plan(
   }
   const give = new Map<string, number[]>();
   // Shard 0 goes last, because its move also interrupts schedules, API keys and the settings of prefixes.
-  const movable = shards.filter(({ shard, owner }) => owner === self && mayGive(shard));
-  // Counts the moves of the other servers too. Otherwise each would give a new server half of its shards.
-  while (movable.length > 0) {
+  const own = shards.filter(({ owner }) => owner === self);
+  // Counts the moves of the other servers too. Otherwise each would give a new server half of its shards. While one
+  // server cannot make its moves, the shares therefore stay uneven.
+  while (own.length > 0) {
     // A server without an address is not in `counts`. It counts as overloaded, and so gives all its shards away.
     const [giver, most] = counts.has(self) ? mostLoaded() : [self, Number.POSITIVE_INFINITY];
     const [recipient, least] = leastLoaded();
     if (most <= least + 1) break;
+    if (giver === self) {
+      const { shard } = own.pop()!;
+      if (!mayGive(shard)) continue;
+      give.set(recipient, [...(give.get(recipient) ?? []), shard]);
+    }
     if (counts.has(giver)) counts.set(giver, most - 1);
     counts.set(recipient, least + 1);
-    if (giver === self) give.set(recipient, [...(give.get(recipient) ?? []), movable.pop()!.shard]);
   }
   return { take: [], give };
 }
