@@ -29,7 +29,7 @@ const { queues, rounds, syncDelayMs, quick } = new Command('npm run bench:peers 
   .parse()
   .opts<{ queues: string[]; rounds: string; syncDelayMs?: string; quick?: true }>();
 
-/** Starts Redis with an append-only file. Each contender sets how often Redis syncs it. Returns a function that stops it. */
+/** Starts Redis with an append-only file. Each contender sets the sync policy. Returns a function that stops Redis. */
 async function startRedis({ folder, redis }: Servers): Promise<() => Promise<unknown>> {
   const flags = ['--port', '0', '--unixsocket', redis, '--dir', folder, '--save', '', '--appendonly', 'yes'];
   const server = spawn('redis-server', flags, { stdio: ['ignore', 'pipe', 'inherit'] });

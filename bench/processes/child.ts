@@ -7,7 +7,7 @@ type Answer<Report> = { readonly result: Report } | { readonly error: string };
 export class Child<Request extends object, Report> {
   readonly #process: ChildProcess;
 
-  /** @param file the script, relative to this directory; for example `./server.ts` @param flags more options for Node */
+  /** @param file a script in this directory, or a path relative to it @param flags more options for Node */
   constructor(file: string, flags: readonly string[] = []) {
     // Redirect the child's output to stderr, so that stdout contains only results.
     this.#process = fork(new URL(file, import.meta.url), {

@@ -34,7 +34,7 @@ async function fillAndDrain(queue: Queue, request: CpuRequest): Promise<void> {
   });
 }
 
-// The answer is in microseconds for each task.
+// Answers with the microseconds per task.
 answerRequests<CpuRequest, number>(async (request) => {
   const queue = await openBuiltQueue(request.store);
   // Warm up with the full load. After a shorter warm-up, V8's compiler took an eighth of the measured time.

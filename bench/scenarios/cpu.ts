@@ -1,6 +1,5 @@
 /**
- * Measures the processor time of a task from enqueue to ack. Other programs disturb this figure less than they would a
- * throughput.
+ * Measures the processor time of a task from enqueue to ack. Other programs affect this figure less than throughput.
  */
 import type { BenchOptions } from '../options.ts';
 import { Child } from '../processes/child.ts';

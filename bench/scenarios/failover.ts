@@ -1,6 +1,6 @@
 /**
- * Restarts three servers one by one under load, while many topics have waiting tasks. Then kills one server, and measures when
- * the other two serve its topics. An audit of the store ends the run.
+ * Restarts three servers one by one under load, while many topics have waiting tasks. Then kills one server, and times
+ * the failover. An audit of the store ends the run.
  */
 import type { HttpQueue } from '../../src/client/http-queue.ts';
 import { run } from '../../test/cli/support/run.ts';

@@ -53,7 +53,7 @@ async function countCalls(servers: readonly ServerProcess[], tasks: number): Pro
     if (!(await queue.drained('mail/*', { timeoutMs: 10_000 }))) throw new Error('fan-out: tasks were left over');
     return (await peerCallsOf(servers)) - before;
   };
-  // The race only passes on a worker's error. Workers run until the abort, so `NaN` is never the result.
+  // The race propagates a worker's error. Workers run until the abort, so `NaN` is never the result.
   return Promise.race([produce(), workers.then(() => Number.NaN)]).finally(() => ending.abort());
 }
 

@@ -22,8 +22,8 @@ export const hostile = (stores: Stores, options: BenchOptions): Promise<readonly
   measure('hostile', options.attacks, stores.fresh(), options);
 
 /**
- * Runs each attack alone. In a combined run, the crudest attack makes the server pause the key. That pause also stops
- * the attacks that the server would not detect.
+ * Runs each attack alone. In a combined run, the most obvious attack makes the server pause the key. That pause hides
+ * the attacks that the server does not detect.
  */
 export async function eachAttack(stores: Stores, options: BenchOptions): Promise<readonly Row[]> {
   const rows: Row[] = [];

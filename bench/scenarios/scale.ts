@@ -23,7 +23,7 @@ const LEASES: Readonly<Record<string, (call: number) => LeaseRequest>> = {
   'by three overlapping prefixes': (call) => ({ topics: [['crawl/*', 'crawl/w*', 'crawl/www.*'][call % 3]!] }),
 };
 
-/** The time from the start of the process to the answer of its first lease. Each process ends by `kill -9`. */
+/** Times the start of a server, its first lease call, and the `kill -9` that ends it. */
 const startMs = (store: string): Promise<number> =>
   timed(() => withServer(store, ({ queue }) => queue.lease({ max: 100 })));
 

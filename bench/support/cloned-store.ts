@@ -1,4 +1,4 @@
-/** Builds a SQLite store with very many topics. It enqueues one task, and copies its rows with SQL, which is ten times faster. */
+/** Builds a SQLite store with many topics by copying the rows of one topic. SQL is ten times faster than enqueues. */
 import { statSync } from 'node:fs';
 import Database from 'better-sqlite3';
 import { openBuiltQueue } from './build.ts';
@@ -35,7 +35,7 @@ export async function cloneTopics(
   db.prepare('UPDATE prefix_count SET topics = @topics, ready = ready * @topics, delayed = delayed * @topics').run({
     topics: BigInt(topics),
   });
-  // Syncs the copied rows to the disk now, so that the measured server's first WAL checkpoint need not.
+  // Syncs the copied rows now. Otherwise the measured server's first WAL checkpoint would sync them.
   db.exec('PRAGMA synchronous = FULL; PRAGMA journal_mode = WAL');
   db.close();
   return statSync(path).size;

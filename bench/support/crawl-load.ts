@@ -22,10 +22,7 @@ export interface Crawl {
   readonly queues: readonly HttpQueue[];
   readonly topics: number;
   readonly seconds: number;
-  /**
-   * The number of rounds before measuring begins. The first rounds are slow, so as a baseline they would hide a later
-   * slowdown of the reads.
-   */
+  /** The number of unmeasured rounds. The first rounds are slow, and a slow baseline would hide a later slowdown. */
   readonly warmUpRounds: number;
   /** A read that the crawl cannot affect. It shows how fast the machine is. */
   readonly control: () => Promise<unknown>;
@@ -41,7 +38,7 @@ export async function runCrawl({
   progress,
 }: Crawl): Promise<readonly RoundTimes[]> {
   const rounds: RoundTimes[] = [];
-  // Adds one task before and one after all that the rounds cancel. Listing both must then scan the deleted rows.
+  // These two tasks are due before and after all cancelled tasks. So a listing of both must scan the deleted rows.
   await queues[0]!.enqueue(
     'recrawl',
     [DAY_MS, 3 * DAY_MS].map((delayMs) => ({ payload: PAYLOAD, delayMs })),

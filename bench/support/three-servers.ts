@@ -64,7 +64,7 @@ export interface Recovery {
   readonly enqueuedP99: number;
   /** The seconds until a task was leased from each probed topic. */
   readonly leased: number;
-  /** The seconds until the task count of `tenant/*` is complete again. */
+  /** The seconds until `tenant/*` counts its ready tasks again, with at most `PROBES` missing. */
   readonly counted: number;
   readonly failedCalls: number;
 }

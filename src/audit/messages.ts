@@ -35,7 +35,10 @@ const pointsTo = (row: MessageRow | null, task: AnyTask): boolean =>
   row?.uid === task.uid && row.place === placeOf(task) && (row.settledAt !== null) === isDead(task);
 const faultAt = (task: AnyTask) => ({ topic: task.topic, tier: isDelayed(task) ? null : task.tier, uid: task.uid });
 
-/** Checks the pointers of one topic's tasks. @returns the rows as the repair leaves them */
+/**
+ * Checks that the `message` rows of one topic's tasks point to those tasks.
+ * @returns the task rows after any repair, without dropped duplicates
+ */
 export async function checkPointers(audit: Audit, tasks: readonly AnyTask[]): Promise<readonly AnyTask[]> {
   const pointersOf = await readPointers(audit, tasks.filter(isLive));
   const checked: AnyTask[] = [];
@@ -83,8 +86,8 @@ async function checkSuspect(audit: Audit, task: AnyTask): Promise<AnyTask | null
   const pointers = (await readPointers(audit, [task]))(task);
   const { byUid, byId } = pointers;
   if (!isFound(task, pointers)) {
-    // Looks for a duplicate in three places: the targets of the task's two `message` rows, and the task's original
-    // place. `taskId` ends with that original place.
+    // Looks for a second row of this task. Checks the two locations that its `message` rows point to, and the location
+    // where the task was first stored. `taskId` holds that first location after the uid.
     for (const place of [byUid?.place, byId?.place, task.taskId?.slice(task.uid.length + 1)]) {
       const other = place === undefined || place === placeOf(task) ? null : await taskAt(audit, { ...task, place });
       if (other !== null && other.status !== 'moved') return dropDuplicate(audit, task, other);
@@ -195,8 +198,8 @@ export async function checkMessages(audit: Audit, rows: readonly MessageRow[]): 
 }
 
 /**
- * Deletes the message ids that a purge has freed, and that would never expire. A purge frees ids without a write to
- * their rows, so with `dedupWindowMs: null` they keep their space.
+ * Deletes the `message` rows of ids that a purge has freed, if those rows never expire. A purge only increments the
+ * topic's generation, and leaves the rows in the store. With `dedupWindowMs: null`, they would stay for ever.
  * @returns the number of deleted rows
  */
 export async function deleteFreedIds(audit: Audit, rows: readonly MessageRow[]): Promise<number> {

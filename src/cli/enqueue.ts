@@ -207,7 +207,10 @@ async function enqueueLines(
   if (totals.refused > 0) partlyRefused();
 }
 
-/** Yields lines, and calls `flush` after `IDLE_MS` without one. So slow input (`tail -f`) need not fill a batch. */
+/**
+ * Yields each input line. Calls `flush` if no line arrives for `IDLE_MS`, so that slow input (`tail -f`) does not wait
+ * for a full batch.
+ */
 async function* flushingWhenIdle(lines: AsyncIterable<string>, flush: () => Promise<void>): AsyncIterable<string> {
   const iterator = lines[Symbol.asyncIterator]();
   try {

@@ -52,7 +52,7 @@ const DOWNLOAD_SHARE = 0.5;
 const UNREAD_SHARE = 0.75;
 
 export interface Taker {
-  /** When the taker stops waiting, by `performance.now()`. Only a taker that fills a batch has a finite time. */
+  /** The deadline of this wait for a task, by `performance.now()`. Infinity unless the caller is filling a batch. */
   leavesAt: number;
   readonly resolve: (delivery: Delivery | null) => void;
   readonly reject: (error: unknown) => void;

@@ -56,8 +56,8 @@ export async function publishAll<Task>(
   const ended = (): void => {
     underWay--;
     wake();
-    // After a failure, aborts once no publish is in flight. `setImmediate` first gives `read` a chance to leave its
-    // loop, which closes the iterator of `tasks`.
+    // After a failure, stops waiting for `read()` once all publishes have ended. `setImmediate` delays the abort, so
+    // that `read()` can first exit its loop and close the `tasks` iterator.
     if (underWay === 0 && failures.length > 0) setImmediate(() => isSourceClosing || controller.abort(failures[0]));
   };
   const failed = (error: unknown): void => {

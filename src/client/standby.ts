@@ -49,7 +49,7 @@ export interface Update {
 
 /** All clients of a process share one thread. It starts with the first lease, and ends when its last client closes. */
 let thread: Worker | null = null;
-/** The error handler of each standby that uses the thread. */
+/** The error handlers of the clients that share the lease-extension thread, by message port. */
 const users = new Map<MessagePort, (error: unknown) => void>();
 
 /** If the thread fails, each of its users reports that. A later client starts a new thread. */

@@ -78,8 +78,10 @@ export type ParsedPayloadOf<T, N> = Output<Definition<T, N>>;
 export type ResultOf<T, N> = Result<Definition<T, N>>;
 
 /**
- * The topics that a subscriber can receive. `T` declares the topics, and `N` is the subscribed name or prefix. For
- * `mail/*`, the result has the keys of `T` that begin with `mail/`. It also has `N` itself, if a key of `T` matches.
+ * The union of the topic names that a subscriber can receive. `T` maps topic names to their definitions, and `N` is the
+ * subscribed name or prefix.
+ * - If `N` is a prefix such as `mail/*`, the union includes each key of `T` that begins with `mail/`.
+ * - If a key of `T` matches `N`, the union includes `N` itself.
  */
 export type Selected<T, N> =
   | (N extends `${infer Prefix}*` ? Extract<keyof T, `${Prefix}${string}`> : never)

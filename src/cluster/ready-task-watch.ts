@@ -197,7 +197,7 @@ export class Selection {
 export class Selections {
   readonly #env: Env;
   readonly #all = new Map<string, Selection>();
-  /** The selections without calls, least recently used first. */
+  /** The cached selections (lease filters) that no call is using, least recently used first. */
   readonly #idle = new Set<Selection>();
 
   constructor(env: Env) {

@@ -344,7 +344,10 @@ export class ShardManager {
     return this.#announcedPeers.length === 0 && first?.name !== this.name && first?.candidate !== null;
   }
 
-  /** Greets the peers. If this server may not join, stores its address as a `candidate` and throws. */
+  /**
+   * Tests the links to the peers in both directions (`greeter.ts`). If this server may not join yet, the method stores
+   * its address as a `candidate` and throws. Other joining servers can then ask this server for its vote.
+   */
   async #greet(address: string): Promise<void> {
     const { name, secret } = this;
     try {

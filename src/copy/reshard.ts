@@ -21,7 +21,8 @@ export interface Converter<Row> {
 
 /**
  * Merges each producer's receipts, and copies the result to every target shard. A receipt records the producer's latest
- * enqueues, to detect retries (Q6). Every shard needs it, because it does not say which topics a retry will go to.
+ * enqueues, to detect retries (Q6). Receipts do not name their topics, so the copy cannot tell which shard will get a
+ * retry.
  */
 const receipts: Converter<ProducerRow> = {
   isUnchanged: ({ source, target }) => source.shards === target.shards,

@@ -27,7 +27,8 @@ export function jsonText(value: unknown, path: string): string {
     fault = faultOf(value);
   } catch (error) {
     const [message = ''] = textOfError(error).split('\n');
-    // Finds the path of the BigInt. `faultOf` visits values in the order of JSON.stringify, so it stops before any cycle.
+    // JSON.stringify failed on a BigInt, so `faultOf` finds its path. A cycle cannot trap `faultOf` here: it visits
+    // values in the same order as JSON.stringify, so it reaches the BigInt first.
     if (message.includes('BigInt')) fault = faultOf(value);
     if (fault === null) throw refused(path, `it cannot be written as JSON: ${message}; for example: {"n": 1}`);
   }

@@ -235,7 +235,10 @@ export const KNOBS = {
   queryReadRows: 25,
   /** A walk over all leases (`eachLease`) yields to other calls after this many leases. */
   leasesPerStep: 5_000,
-  /** With more active topics than this, `readySince` returns the last scan's result instead of checking each topic. */
+  /**
+   * The maximum number of active topics for which `readySince` computes the time of the oldest ready task exactly.
+   * Above this limit, it returns the value cached by the last scan.
+   */
   exactTopics: 1_000,
   /** The maximum number of results in the query cache. */
   cachedResults: 64,

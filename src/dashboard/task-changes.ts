@@ -24,7 +24,10 @@ export const endAttempt = (task: ShownTask) =>
 export const prioritize = (task: ShownTask, fields: FormData) =>
   call('PATCH', pathIfUnchanged(task), { priority: Number(fields.get('priority')) });
 
-/** Whether a delayed task can be started now. Without `dueAt`, it is debounced and must wait for its predecessor. */
+/**
+ * Whether a user can start a delayed task now. A debounced task with a null `dueAt` cannot start: it waits until the
+ * running task with the same message id ends.
+ */
 export const canStartEarly = ({ state, dueAt }: TaskInfo): boolean => state === 'delayed' && dueAt !== null;
 
 /** Makes a dead or a delayed task ready. A redrive needs no precondition, because it takes only dead letters. */

@@ -19,8 +19,9 @@ const LEASE_GRACE_MS = 10_000;
  */
 const WORKING_SECONDS = 40;
 /**
- * The completion scanner uses this longer limit instead of `WORKING_SECONDS`. The lease reaper may sleep until a grace
- * period ends. With equal limits, the scanner could report a lease as stalled before the reaper wakes up.
+ * Replaces `WORKING_SECONDS` for the completion scanner, so that the lease reaper handles an overdue lease first. The
+ * reaper may sleep until a grace period ends. Without the extra margin, the scanner could report the lease as stalled
+ * while the reaper still sleeps.
  */
 export const SCANNER_WORKING_SECONDS = WORKING_SECONDS + (2 * LEASE_GRACE_MS) / 1_000;
 /** The size limit of each of the caches `#refusedAt` and `#evictedAt`. */

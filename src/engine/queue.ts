@@ -368,7 +368,10 @@ export class EngineQueue extends QueueBase implements Queue {
     return error instanceof FencedError ? error : null;
   }
 
-  /** Logs a quarantine once a commit succeeds. A fenced server logs nothing, because it can see false damage. */
+  /**
+   * Logs that a topic is quarantined. On a remote store, first waits for a successful commit to confirm that this
+   * server is not fenced. A fenced server logs nothing, because its stale state can look like damage.
+   */
   async #reportDamage({ name, damage }: Topic, log: QueueLogger): Promise<void> {
     const { commits } = this.#engine;
     while (commits.isRemote) {

@@ -243,8 +243,8 @@ export class Committer<R, T> {
   }
 
   /**
-   * Renews the ownership of inputs. Skips inputs that a pending commit releases, because the look-up would reacquire
-   * them.
+   * Renews the ownership of inputs by calling `sink.open`. Skips the inputs that a pending commit releases, because
+   * `sink.open` would acquire them again.
    */
   async renew(keys: readonly string[]): Promise<void> {
     await this.#ask(keys.filter((key) => !this.#releasing.has(key)));

@@ -218,8 +218,8 @@ export class Pipeline<R = any, T = unknown, Q = never> {
     };
     const job: Job = { stop, over: Promise.resolve(), heartbeat: async () => {} };
     /**
-     * Repeats one kind of heartbeat. Each kind has its own loop, so a slow database cannot delay the extension of
-     * deadlines.
+     * Sends a heartbeat periodically. Heartbeats to the queue and to the database use separate loops, so a slow
+     * database cannot delay the extension of message deadlines.
      */
     const repeat = async (what: () => Promise<void>): Promise<void> => {
       for (;;) {

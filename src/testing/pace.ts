@@ -44,8 +44,8 @@ export class Pace {
   }
 
   /**
-   * Waits until `hasTask` is true, the queue is written to, or the signal aborts. This method calls `hasTask` only
-   * once. After that, `Pace.settle` polls it.
+   * Blocks an idle worker until `hasTask` returns true, a write changes the queue, or the signal aborts. This method
+   * makes the first call of `hasTask`, and `Pace.settle` makes the later calls.
    */
   async sleep(hasTask: () => Promise<boolean>, signal: AbortSignal | undefined): Promise<void> {
     const { promise, resolve: wake } = deferred<void>();

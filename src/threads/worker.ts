@@ -98,7 +98,8 @@ async function runTask({ url, task }: Request): Promise<Reply> {
       ...task,
       payload: withOwnBuffer(task.payload),
       progress: withOwnBuffer(task.progress),
-      // Copies the change as JSON, because cloning would lose the `toJSON` of a payload.
+      // Copies `change` (the task's new payload or priority) through JSON, because `structuredClone` would ignore the
+      // payload's `toJSON` method.
       snooze: (ms, change) => void snoozes.push([ms, copyOptions(change) as typeof change]),
     };
     const result: unknown = await handler(given);

@@ -1,6 +1,6 @@
 /**
- * A history lists the calls and answers of one simulation, as the clients saw them. It is the history checker's only
- * input.
+ * A history is the history checker's only input. It lists the clients' calls and answers, and some facts that clients
+ * cannot see.
  */
 import type {
   Blocker,
@@ -112,7 +112,7 @@ export interface History {
   readonly unseenLeases?: readonly UnseenLease[];
   /** The calls between servers that got no answer. */
   readonly unansweredRpcs?: readonly UnansweredRpc[];
-  /** The maximum time between a delayed task's due time and its becoming ready. */
+  /** The maximum time from the due time of a delayed task until the task is ready. */
   readonly delayedLateMs: number;
   /** The wall-clock time at simulation time 0. */
   readonly epoch: number;
@@ -124,7 +124,7 @@ export interface History {
   readonly clockErrorMs: number;
   /** The maximum difference between `Moment.clock` and the clock of the topic's owner at the same time. */
   readonly momentErrorMs: number;
-  /** The simulation time at which the final drain began. No faults occur after it. */
+  /** The simulation time at which the final drain began. Later faults are only scripted crashes and freezes. */
   readonly quietFrom: number;
   /** The initial settings of each topic. Later changes appear as `configure` calls. */
   readonly settings: ReadonlyMap<string, TopicSettings>;

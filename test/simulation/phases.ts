@@ -19,8 +19,7 @@ import { type Deployment, LEASE_GRACE_MS } from './world/deployment.ts';
 import { type Faults, NO_FAULTS } from './world/faults.ts';
 
 /**
- * The drain ends after this long without a task. It exceeds each delay, lease and back-off, and the lease grace after a
- * failover.
+ * The drain ends after this long without a task. It exceeds each remaining delay, lease, back-off and `LEASE_GRACE_MS`.
  */
 const DRAIN_IDLE_MS = 15_000;
 /** The drain's shorter idle time-out. It applies once the tables show that all tasks are settled. */
@@ -100,7 +99,7 @@ export class Phases {
       return;
     }
     while (this.#faults.late > 0) await loop.sleep(100);
-    // Waits for the store calls that a fault has hit. A new call could join such a read, and would share its error.
+    // Waits until all slow or failing store calls have ended. A new call could share such a read, and get its error.
     await loop.sleep(this.#faults.inFlightUntil - loop.now);
     await servers.untilHealthy();
     stopCalling();
@@ -109,7 +108,7 @@ export class Phases {
       await loop.sleep(MAX_LATENCY_MS / 5);
       if (!servers.idle) idleSince = loop.now;
     }
-    // Checks again, because a peer may have been about to fence a server that the last fault had silenced.
+    // Checks again, because a peer may have fenced a server late, for heartbeats that the last fault delayed.
     await servers.untilHealthy();
     this.violations.push(...(await Promise.all(idleWorkers.map((worker) => worker.checkWakeUp()))).flat());
     await inspector.prepareDrain();
@@ -144,7 +143,7 @@ export class Phases {
     this.violations.push(...(await this.#deployment.checkEnd(servers, this.#random)));
   }
 
-  /** Keeps load on recovering servers: each reads each topic twice a second. Returns a function that stops it. */
+  /** Reads each topic through each recovering server twice a second. Returns a function that stops the reads. */
   #keepCalling(): () => void {
     const { servers, loop, scenario } = this.#world;
     const call = (): void => {
@@ -284,8 +283,8 @@ export class Phases {
   /** Leases and acks tasks until no more appear. */
   async #drain(): Promise<void> {
     const { loop, scenario } = this.#world;
-    // Extends the wait by `clockErrorMs`, because leases and delays end late after a clock has jumped back.
-    // On SQLite, at most doubles the wait: the server's time never goes back, but runs at half speed for a while.
+    // Adds `clockErrorMs`, because leases and delays end late after a clock has jumped back. On SQLite, twice the wait
+    // is enough: after such a jump, the server's clock runs at half speed.
     const { clockErrorMs } = this.#deployment;
     const idleMs =
       DRAIN_IDLE_MS + (scenario.store === 'cassandra' ? clockErrorMs : Math.min(clockErrorMs, DRAIN_IDLE_MS));

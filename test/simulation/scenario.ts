@@ -134,9 +134,9 @@ export const topicsOf = ({ topics, schedule }: Scenario): readonly string[] => [
   ...(schedule === null ? [] : [schedule.topic]),
 ];
 
-/** The profiles that need several servers. */
+/** The profiles that run only on Cassandra. */
 export const SHARED_PROFILES: readonly Profile[] = ['restarts', 'moves', 'links', 'zombies', 'days'];
-/** The profiles that freeze all servers for minutes or days. The profile `all` does not include their faults. */
+/** On Cassandra, these profiles freeze all servers for minutes or days. The profile `all` omits their faults. */
 const LONG_PROFILES: readonly Profile[] = ['hours', 'days'];
 
 const KEYSPACE_FAULTS: Readonly<Partial<Record<Profile, readonly KeyspaceFault[]>>> = {
@@ -206,10 +206,9 @@ export function drawScenario(
   const rate = (on: boolean, mean: number): number => (on ? random.between(mean / 3, mean * 2) : 0);
   const delayMs = random.pick([0.3, 1, 3]);
   const isFlaky = has('unavailable') && random.chance(isShared ? 0.5 : 1);
-  // On SQLite, runs with clock faults also get crashes. A running server never lets its time go back, so only a restart
-  // can test that case.
+  // On SQLite, runs with clock faults also get crashes, because a server's time can go back only at a restart.
   const hasCrashes = has('crashes') || hours || (has('clocks') && !isShared);
-  // Retentions end only in long runs. So half of those get writes with unknown outcomes, which can then hit a deletion.
+  // Half of the `hours` runs on Cassandra get unknown outcomes too. Only long runs delete tasks during the faults.
   const hasUnknown = has('unknown') || (hours && isShared && random.chance(0.5));
   const rates: FaultRates = {
     ...NO_FAULTS,

@@ -10,9 +10,9 @@ import { type Operation, optionFields, takesSignal } from './operation.ts';
 const isOptionalText = (field: Schema) => field.type === 'string' && !field.enum && traitsOf(field).isOptional;
 
 /**
- * Makes a validator: the options must be an object, all fields must be known, and flags, optional texts and the signal
- * must have their types. Ignoring a misspelt option is dangerous: `redrive(topic, { id })` would redrive all dead
- * letters. Commands check the other values themselves.
+ * Makes a validator for an operation's options. The validator refuses unknown fields, because a typo is dangerous:
+ * `redrive(topic, { id })` would redrive all dead letters. It also checks the types of booleans, optional strings and
+ * `signal`. Commands check the other values.
  * @returns a function that throws QueueError `invalid-input`
  */
 export function optionsCheck(name: string, operation: Operation): (options: unknown) => void {

@@ -16,8 +16,8 @@ const GROUPS = [
 ].filter(({ names }) => names.length > 0);
 
 /**
- * Validates all fields, and highlights the first invalid one. An invalid field counts as empty, so saving it would
- * remove a limit.
+ * Validates all fields, and highlights the first invalid one. The form can read an invalid value as null, so saving
+ * without this check could remove a configured limit.
  */
 const areFieldsValid = (): boolean =>
   [...document.querySelectorAll<HTMLInputElement>('.setting input')].every((input) => input.reportValidity());

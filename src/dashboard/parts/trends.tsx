@@ -9,7 +9,7 @@ import { toScope } from '../route.ts';
 import { Ago, Badge, Card, NumberCell, Table } from './basics.tsx';
 
 const MEASURES = { runMs: 'Running time', waitMs: 'Waiting time' } as const;
-/** The largest slowdown factor that is shown exactly. Larger ones only mean that yesterday's duration was near zero. */
+/** The cap on the displayed slowdown factor. Higher factors mean only that yesterday's duration was near zero. */
 const MAX_FACTOR = 100;
 /**
  * The number of rows shown at first. `own` rows compare a topic or prefix with its own history. `borrowed` rows have no

@@ -1,4 +1,4 @@
-/** A slowdown is a rise of a percentile of the waiting time or the running time that chance does not explain. */
+/** A slowdown is a statistically significant rise in the p50 or p95 of the tasks' waiting time or running time. */
 import type { ScopeEvents, Slowdown } from '../../api/queue.ts';
 import { countOf, type Histogram, percentile } from '../../core/histogram.ts';
 import { attemptsOf } from './scopes.ts';

@@ -227,8 +227,8 @@ function callWrite(write: () => unknown): Promise<void> | null {
 }
 
 /**
- * Waits for an async `write`. Fails it if the event loop ran meanwhile, because other code could have joined its
- * transaction.
+ * Awaits the user's async `write`. Throws if `write` yielded to the event loop, because unrelated code could then have
+ * run statements inside the open transaction.
  */
 async function settled(written: Promise<unknown>): Promise<void> {
   let hasYielded = false;

@@ -49,8 +49,9 @@ export class ReadBreaker {
   }
 
   /**
-   * Checks that a table can be read at all, if one of its reads has failed. It reads partitions that do not exist.
-   * @throws the error of such a read, if they all fail
+   * Tests whether a whole table is unreadable, by probing `PROBED_PARTITIONS` unused partition keys. Does nothing
+   * unless a read of the table has failed since the last successful check.
+   * @throws the first probe's error, if all probes fail
    */
   async checkTable(table: WideTable): Promise<void> {
     if (!this.#suspects.has(table)) return;

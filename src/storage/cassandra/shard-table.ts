@@ -195,9 +195,9 @@ export class ShardTable {
   }
 
   /**
-   * Replays a journal's writes for the given shards. It skips writes from before the journal's server last acquired the
-   * shard, because they could restore rows that another owner has deleted.
-   * @returns the shards whose writes have all succeeded in time
+   * Replays a former owner's journal into the tables, for the given shards. Skips writes older than that owner's latest
+   * acquisition of the shard (`since`). Those writes could restore rows that another owner deleted in between.
+   * @returns the shards whose writes all succeeded within `waitMs`
    * @throws the error of a read or a write, if no shard is replayed
    */
   async #replay(shards: readonly Shard[], slots: readonly number[], waitMs?: number): Promise<readonly Shard[]> {
@@ -269,7 +269,8 @@ export class ShardTable {
       if (since === undefined) return [];
       this.#owned.delete(shard);
       this.#releases.set(shard, this.releasesOf(shard) + 1);
-      // The shard's row still names this server, so `accept` would otherwise take the shard back.
+      // Records the release, so that `accept` does not take the shard back. The table `shard` still names this server
+      // as the owner, which `accept` would mistake for a new hand-over.
       this.#given.set(shard, since);
       return [{ shard, owner: this.#journal.name, since }];
     });

@@ -6,16 +6,13 @@ import { Client, type World } from './client.ts';
 const REVOKED_MS = 5_000;
 /** Each server applies a prefix's new settings, and accepts a new key, within this time after faults have ended. */
 const SETTINGS_MS = 15_000;
-/**
- * A quota that no topic reaches. So setting it on a prefix changes no behaviour that the history checker would need to
- * model.
- */
+/** A quota that no topic reaches. So the history checker can ignore the calls that set it on a prefix. */
 const HUGE_QUOTA = 1_000_000;
 
 /** An actor that works across topics: it manages API keys, configures prefixes, and makes the dashboard's queries. */
 export class Administrator extends Client<World> {
   readonly violations: string[] = [];
-  /** The current valid key. It is revoked only in the next rotation, so that faults can occur in between. */
+  /** The valid key. Only the next rotation revokes it, so that faults can occur between creation and revocation. */
   #valid: { readonly id: string; readonly key: string } | null = null;
   /** The keys that were revoked at least `REVOKED_MS` ago. */
   readonly #revoked: string[] = [];

@@ -13,7 +13,7 @@ const CAUGHT_UP_MS = 60_000;
 /** A schedule that never fires: it is due in July, and simulated time runs from November for a few months at most. */
 export const IDLE_SCHEDULE = { topic: BACKLOG_TOPIC, pattern: '0 0 1 7 *', payload: 'scheduled' };
 
-/** The options of the tasks that are not leased before the first freeze, by message id. */
+/** The options of each task that waits during the first freeze, by message id. */
 const WAITING: Readonly<Record<string, Partial<TaskInput>>> = {
   ready: {},
   'due in the first absence': { delayMs: ABSENCE_MS / 2 },

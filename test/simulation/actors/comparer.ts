@@ -3,7 +3,7 @@ import { CHANGES, Comparison } from '../../engine/support/comparison.ts';
 import { Client, type World } from './client.ts';
 
 const CALLS = 60;
-/** Each duration in the comparison is a multiple of this, including the settings of its topic. */
+/** Each duration in the comparison's calls and topic settings is a multiple of this unit. */
 export const UNIT_MS = 20_000;
 /** The time that servers get to act on a deadline. */
 const LATE_MS = 1_000;
@@ -36,7 +36,7 @@ export class Comparer extends Client<World> {
       for (let count = 0; count < CALLS && servers.clock - unitStartsAt < UNIT_MS / 3; count++) {
         const call = random.weighted({ ...CHANGES, wait: 4 });
         if (call === 'wait') {
-          // Allows a crash only while no task is leased. The reference does not model that a failover extends leases.
+          // Crashes a server only while no task is leased. A failover extends leases, and the reference ignores that.
           await this.#wait(comparison.reference.in('leased').length === 0);
           unitStartsAt += UNIT_MS;
         }

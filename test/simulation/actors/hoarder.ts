@@ -1,7 +1,7 @@
 import { formatLeaseToken } from '../../../src/core/lease-token.ts';
 import { Client } from './client.ts';
 
-/** The most leases that the hoarder's key may take on one server. `commit-checker.ts` checks it for each topic. */
+/** The lease quota of the hoarder's key on one server. `commit-checker.ts` checks it for each topic. */
 export const HOARDED_LEASES = 4;
 export const HOARDER_KEY = { id: 'e'.repeat(12), share: HOARDED_LEASES / 1_024, limit: 1_024 };
 

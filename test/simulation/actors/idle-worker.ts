@@ -33,8 +33,8 @@ export class IdleWorker extends Client<World> {
   }
 
   /**
-   * Enqueues the task. If the run has lowered the knob `unwrittenBytes`, retries on `store-full` for up to `WOKEN_MS`.
-   * Such a small row buffer may still be full of rows that the server could not write during the faults.
+   * Enqueues the task. With a small `unwrittenBytes`, retries on `store-full` for up to `WOKEN_MS`. The write-behind
+   * buffer may still be full of rows from the faults.
    */
   async #enqueue(): Promise<unknown> {
     const { servers, loop, scenario } = this.world;

@@ -2,7 +2,7 @@ import type { TaskInput } from '../../../src/api/queue.ts';
 import type { SentTask } from '../history.ts';
 import { Client } from './client.ts';
 
-/** Error codes after which the producer cannot know whether its tasks were stored. */
+/** The error codes after which the producer retries an idempotent enqueue. */
 const UNKNOWN_OUTCOME = new Set(['outcome-unknown', 'store-unavailable', 'shutting-down', 'not-owner']);
 
 /** Texts that encoders tend to corrupt, or that span several chunks of large content. */
@@ -61,7 +61,7 @@ export class Producer extends Client {
           key === undefined ? {} : { idempotencyKey: key },
         ),
       );
-      // Notes the due times after the call, because a delay starts only when the server processes the call.
+      // Records the due times after the call, because a delay starts only when the server processes the call.
       for (const { input } of batch) this.#noteDue(input);
       if (answer.kind === 'ok') {
         for (const result of answer.value) if (result.id !== null) this.world.enqueued.push({ topic, id: result.id });

@@ -13,7 +13,7 @@ const SETTINGS_MS = 5_000;
 const SEEN_MS = 15_000;
 /** A retention longer than any run. No settled task is deleted until `run` shortens the retention. */
 const LONG_RETENTION_MS = 300 * 86_400_000;
-/** The lease quota: a key may hold `share` of the leases that other keys leave. Of 8, one key gets 4, the next 2. */
+/** A key may hold `share` of the leases that other keys do not hold. So the first key gets 4, and the second 2. */
 const KEY = { share: 0.5, limit: 8 };
 const [HOSTILE, HONEST] = ['aaaaaaaaaaaa', 'bbbbbbbbbbbb'];
 
@@ -155,7 +155,7 @@ export class Tenant extends Client<World> {
     });
     await this.#expect('findTasks', idsOf(dead), async (queue) => {
       const { tasks, isComplete } = await queue.findTasks(request);
-      // An incomplete answer may omit tasks. Adds all of `dead` to it, so that only unexpected tasks fail the check.
+      // An incomplete answer may omit tasks. So the check adds all of `dead`, and fails only on unexpected tasks.
       return isComplete ? idsOf(tasks) : [...new Set(idsOf([...tasks, ...dead]))];
     });
     await this.#expect(

@@ -34,14 +34,14 @@ export class Worker extends Client {
             : [`${random.pick(topics).name[0]}*`];
     const max = random.pick([1, 1, 1, 3, 10]) * batchFactor;
     const waitMs = random.pick([0, 50, 500, 3000]);
-    // A call that only prefetches must not wait. It may also skip ready tasks, which the rules for calm runs forbid.
+    // A call that only prefetches must not wait. Calm runs make no such call, because it may skip ready tasks.
     const maxAhead = waitMs > 0 || profile === 'calm' ? max - 1 : max;
     return {
       ...(names === undefined ? {} : { topics: names }),
       max,
       waitMs,
       ...(random.chance(0.2) ? { ahead: random.int(0, maxAhead) } : {}),
-      // The HTTP server makes such a call before each long poll.
+      // The HTTP server sends a lease with `precedesWait` before each long poll.
       ...(waitMs === 0 && random.chance(0.3) ? { precedesWait: true } : {}),
       ...(random.chance(0.15) ? { maxPerTopic: random.int(1, 2) } : {}),
       ...(random.chance(0.1) ? { priorities: [random.int(0, 9), random.int(0, 9), 5] } : {}),
@@ -140,7 +140,7 @@ export class Worker extends Client {
     };
   }
 
-  /** Tries a settlement up to three times, until an answer arrives. */
+  /** Tries a settlement up to three times, until the call succeeds. */
   async #settleWithRetry(request: SettleRequest): Promise<void> {
     for (let tries = 0; tries < 3; tries++) {
       const answer = await this.settle(request);

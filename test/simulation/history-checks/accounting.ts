@@ -107,7 +107,7 @@ export function attemptsCount(facts: Facts): readonly string[] {
   return violations;
 }
 
-/** `drained` returns true only if the topic has no ready, delayed or leased task. */
+/** After `drained` returns true, no later lease call gets a task that was enqueued before the `drained` call. */
 export function drainedIsDrained(facts: Facts): readonly string[] {
   const redriven = redrivenTopics(facts);
   return facts.calls('drained').flatMap((call) => {
@@ -127,8 +127,8 @@ export function drainedIsDrained(facts: Facts): readonly string[] {
 }
 
 /**
- * After the final drain, the counts of a topic must match its listing. Whether a listed task may still be unsettled is
- * checked in loss.ts.
+ * After the final drain, a topic counts exactly its listed dead letters, and at most its listed unsettled tasks.
+ * loss.ts reports the unsettled tasks.
  */
 export function finalCounts(facts: Facts): readonly string[] {
   return facts.calls('counts').flatMap((call) => {

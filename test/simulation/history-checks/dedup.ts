@@ -1,4 +1,4 @@
-/** Q6: a topic has at most one task for a message id, until the dedup window after its settlement has passed. */
+/** Q6: a topic has at most one task per message id. The id is free again one dedup window after the task settles. */
 import type { Call } from '../history.ts';
 import {
   type EnqueueAttempt,
@@ -100,7 +100,7 @@ function unsettledUntil(facts: Facts, task: TaskFacts): number {
   return Math.max(0, ...times);
 }
 
-/** The start of the first call that may have caused the task to be settled, at once or later. */
+/** The start of the first call that may have settled the task, directly or through a later expiry. */
 function firstCauseAt(facts: Facts, task: TaskFacts): number {
   const times: number[] = task.cancels.map(({ began }) => began.at);
   for (const call of facts.calls('purge')) if (call.args.topic === task.topic) times.push(call.began.at);
@@ -121,8 +121,8 @@ function firstCauseAt(facts: Facts, task: TaskFacts): number {
     for (const call of facts.calls('lease'))
       if (call.answer?.kind !== 'ok' || mayBeIncomplete(call)) times.push(call.began.at);
   }
-  // If the task became a dead letter because its last lease expired, adds the time of that expiry. The loop above can
-  // miss that lease: it may have been lost between two servers, unnoticed by any client.
+  // Adds the expiry of the last lease, if that expiry made the task a dead letter. The loop above misses a lease that
+  // was lost between two servers.
   const lastAttempt = task.seen.find(({ info }) => info?.state === 'dead')?.info?.attempts.at(-1);
   if (!facts.history.calm && facts.history.servers > 1 && lastAttempt?.outcome === 'lapsed')
     times.push(lastAttempt.endedAt! - facts.history.epoch - facts.history.clockErrorMs);

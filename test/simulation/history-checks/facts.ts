@@ -1,4 +1,4 @@
-/** Indexes a history by task and by lease, for all rules. It uses only the calls and answers that clients saw. */
+/** Indexes a history by task and by lease, for all rules. */
 
 import type { LeasedTask, TaskInfo } from '../../../src/api/queue.ts';
 import type { TopicSettings } from '../../../src/core/settings.ts';
@@ -194,7 +194,7 @@ export class Facts {
     }
   }
 
-  /** Whether a server may have repeated a call after the retention. The row that proves its first try is gone by then. */
+  /** Whether a server may have retried this call after the retention, when the settled row is already deleted. */
   #isLateRepetition(call: Call<'settle'>, topic: string): boolean {
     return mayBeRepeated(this, call) && call.ended!.at - call.began.at >= this.settings(topic).retentionMs;
   }
@@ -244,7 +244,7 @@ export const wasAborted = (facts: Facts, id: string): boolean =>
 export const mayBeRecalled = (facts: Facts, { topic, call, task }: Delivery): boolean =>
   (facts.settings(topic).ordered && (call.args.maxPerTopic ?? 1) > 1) || wasAborted(facts, task.id);
 
-/** Whether, at some time during a call, a task had a lease that no worker has received. */
+/** Whether a task had a lease during this call that never reached a worker. */
 export const wasLeasedUnseen = (
   { history }: Facts,
   id: string,

@@ -1,6 +1,6 @@
 /**
- * Q5, Q7 and Q8: ready tasks are delivered promptly, by priority, and fairly across topics. These rules apply only to
- * histories without faults.
+ * Q5, Q7 and Q8: servers deliver ready tasks promptly, by priority, and fairly across topics. All rules but
+ * `matchesRequest` skip histories with faults.
  */
 import type { Call } from '../history.ts';
 import { type Facts, name, wasLeasedUnseen } from './facts.ts';
@@ -82,8 +82,8 @@ const isRoundRobin = ({ args }: Call<'lease'>): boolean =>
   args.topics === undefined && args.priorities === undefined && args.order !== 'priority';
 
 /**
- * Q5: a lease call returns empty only if no matching task was ready. A delayed task may be two ticks late, and a task
- * with an expired lease two seconds.
+ * Q5: a lease call returns empty only if no matching task was ready for `KNOWN_AFTER_MS`. readiness.ts allows extra
+ * time after a delay or an expired lease.
  */
 export function noMissedTasks(facts: Facts): readonly string[] {
   if (!facts.history.calm) return [];

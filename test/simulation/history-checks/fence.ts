@@ -132,7 +132,7 @@ function settledOnce(task: TaskFacts): readonly string[] {
 }
 
 /**
- * Names how a lease ended. Nack and release share a name, because one lease may succeed with both: the server takes the
- * second call for a retry of the first.
+ * Names how a lease ended. Nack and release share a name, because the server treats either as a retry of the other. So
+ * both can succeed for one lease.
  */
 const endingOf = ({ kind }: Settlement): string => (kind === 'ack' ? 'ack' : 'nack or release');

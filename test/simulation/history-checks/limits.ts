@@ -45,7 +45,7 @@ function valuesOf<K extends keyof TopicSettings>(
 const SET_LATE_MS = 30_000;
 
 /**
- * Returns the loosest of the possible limits, which is the only one that certainly applied. Null if the limit may have
+ * Returns the loosest of the possible limits, because the history proves no stricter one. Null if the limit may have
  * been unset.
  */
 function loosest(values: readonly (number | null)[], looser: (a: number, b: number) => number): number | null {
@@ -191,7 +191,7 @@ function rates(facts: Facts, topic: string, deliveries: readonly Delivery[]): re
 /** Returns the calls that certainly ended a lease. */
 const settlementsOf = (facts: Facts, deliveries: readonly Delivery[]): readonly AnyCall[] =>
   deliveries.flatMap((delivery) => {
-    // Only a lease's first ending starts a cooldown. Skips the lease if the outcome of that call is unknown.
+    // Only the first ack, nack or release starts a cooldown. Skips the lease if that call has an unknown outcome.
     const first = delivery.settlements.find(({ ending, ok }) => ending && ok !== false);
     if (first?.ok !== true || first.call.ended === null) return [];
     return facts.settings(delivery.topic).ordered && mayFindReleased(deliveries, delivery, first)

@@ -81,7 +81,7 @@ function mayHave(facts: Facts, attempt: EnqueueAttempt, id: string): boolean {
 /** Each acknowledged task ends in a settled state that the history explains. */
 export function nothingLost(facts: Facts): readonly string[] {
   const violations: string[] = [];
-  // A server whose clock is ahead deletes tasks early. They stay deleted when a restart brings the right time back.
+  // Uses the highest clock reading so far. A server may have deleted tasks before a restart set its clock back.
   let highest = 0;
   const highestClocks = new Map<number, number>();
   for (const { n, began } of facts.history.calls) {
@@ -92,7 +92,7 @@ export function nothingLost(facts: Facts): readonly string[] {
     // A deduplicated enqueue is an acknowledgement too.
     const accepted = task.attempts.find(({ outcome }) => outcome === 'accepted' || outcome === 'known');
     if (accepted === undefined && task.deliveries.length === 0) continue;
-    // An unacknowledged task falls under Q1 only from its first delivery on.
+    // Q1 covers an unacknowledged task only after its first delivery.
     const delivered = Math.min(...task.deliveries.map(({ call }) => call.ended!.at));
     for (const { call, info } of task.seen) {
       if (accepted === undefined && call.began.at < delivered) continue;

@@ -43,8 +43,8 @@ const onlyResumes = ({ args }: { readonly args: object }): boolean =>
   'patch' in args && JSON.stringify(args.patch) === '{"paused":false}';
 
 /**
- * Returns when the tasks of some steady topics were certainly ready, in a run without faults. See `isDisturbed` for the
- * tasks that it skips.
+ * Returns the intervals in which the tasks of `topics` were certainly ready. It assumes a run without faults, and skips
+ * the tasks that match `isDisturbed`.
  */
 export function readyIntervals(facts: Facts, topics = unrestrictedTopics(facts)): readonly ReadyInterval[] {
   const intervals: ReadyInterval[] = [];

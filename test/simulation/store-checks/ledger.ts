@@ -47,7 +47,7 @@ export class Ledger {
   readonly #times = new Map<string, number>();
   /** The names of all large content that a durable row has referred to. */
   readonly #committedChunks = new Set<string>();
-  /** For each journal: its last write, and its last write after a gap of over `RETENTION_MS / 2` (`stalledAt`). */
+  /** The time of each journal's last write. `stalledAt` is the end of its last gap of over `RETENTION_MS / 2`. */
   readonly #journals = new Map<string, { readonly writtenAt: number; readonly stalledAt: number }>();
 
   constructor(checker: CommitChecker, shards: number) {

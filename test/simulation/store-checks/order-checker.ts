@@ -94,7 +94,7 @@ export class OrderChecker {
 
   /**
    * Checks one changed task against the other tasks of its topic.
-   * @param fresh the rows that this commit created. A lease may skip them, because it may have been granted first
+   * @param fresh the rows that this commit created. The server may have granted the lease before they existed
    */
   #check(before: TaskRow | null, after: TaskRow, fresh: ReadonlySet<string>): void {
     const positions = this.#topics.get(after.topic);

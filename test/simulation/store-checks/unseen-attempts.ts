@@ -21,7 +21,7 @@ interface Lease {
   readonly epoch: number;
 }
 
-/** A fault can delay a call by this much after the fault has ended, through back-offs and the queue of commits. */
+/** Back-offs and queued commits can delay a call for this long after a fault has ended. */
 const AFTERMATH_MS = 2_000;
 const ULID_LENGTH = 26;
 /**
@@ -59,7 +59,7 @@ export class UnseenAttempts {
       .map(({ row }) => `attempts: a lease of ${nameOf(row)} for ${row.worker} ran out, but no worker has received it`);
   }
 
-  /** Reports leases that a new owner expired within `LEASE_GRACE_MS`, before their workers could extend them. */
+  /** Reports leases that a new owner expired less than `LEASE_GRACE_MS` after the lease began. */
   graceViolations(clockErrorMs: number): readonly string[] {
     return this.#ended.flatMap(({ row, next, owner, endedBy }) => {
       const last = endedBy === owner ? undefined : parseHistory(next.history).at(-1);

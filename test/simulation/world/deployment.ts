@@ -16,7 +16,7 @@ export interface Deployment extends ServerCode {
   injectFault?(servers: Servers, random: Random): Promise<void>;
   /** Lets the database purge its expired cells and old tombstones. */
   compact?(): void;
-  /** Checks the durable rows, and the servers' memory. It may run at any moment. */
+  /** Checks the durable rows, and on SQLite the server's memory. It may run at any moment. */
   check(): Promise<readonly string[]>;
   /** Runs when faults have ended and all calls are answered, before the final drain. */
   checkRecovery?(servers: Servers, random: Random): Promise<readonly string[]>;
@@ -30,9 +30,9 @@ export interface Deployment extends ServerCode {
 }
 
 export const DAY_MS = 86_400_000;
-/** The retention of all topics in the simulator. */
+/** The retention of the scenario's topics. */
 export const RETENTION_MS = 300_000;
-/** No lease runs out for this long after a server has got a shard. */
+/** A new owner of a shard expires no lease for this long. */
 export const LEASE_GRACE_MS = 10_000;
 /**
  * How far the servers' clocks may differ. `checkRecovery` allows more if the clocks of all database nodes have jumped,

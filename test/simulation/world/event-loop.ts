@@ -21,7 +21,7 @@ export class EventLoop extends Timeline {
     });
   }
 
-  /** Repeats a check until it finds no fault, or `ms` have passed. @returns the faults that it found last */
+  /** Repeats a check until it returns an empty list, or `ms` have passed. @returns its last result */
   async until<F>(ms: number, check: () => readonly F[] | Promise<readonly F[]>): Promise<readonly F[]> {
     for (const deadline = this.now + ms; ; await this.sleep(POLL_MS)) {
       const faults = await check();

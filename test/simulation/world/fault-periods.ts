@@ -1,6 +1,6 @@
 import type { EventLoop } from './event-loop.ts';
 
-/** What a fault hit: a server's process, database connection or peer link. `resume` marks the end of a pause. */
+/** A fault's target: a server's process, database connection or peer link. `resume` marks the end of a pause. */
 export type FaultTarget = 'process' | 'database' | 'link' | 'resume';
 
 /** The periods in which faults have hit one server. Checkers use them to decide whether a fault explains an anomaly. */

@@ -100,7 +100,7 @@ export class Faults {
   /**
    * Draws the fault of one store call.
    * @param isWrite only writes can have an unknown outcome
-   * @param factor multiplies the probability of each fault
+   * @param factor multiplies each probability except `outage`
    */
   draw(isWrite: boolean, random = this.random, factor = 1): Fault {
     const { rates } = this;

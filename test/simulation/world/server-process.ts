@@ -41,7 +41,7 @@ export class ServerProcess {
   #jumped = 0;
   /** The time that the machine has been suspended, which its monotonic clock and its timers do not count. */
   #suspendedMs = 0;
-  /** When `CATCH_UP_MS` began. Infinity: it begins when the process resumes. */
+  /** The start of the catch-up period (`CATCH_UP_MS`). Infinity: it starts when the process resumes. */
   #wokeAt = Number.NEGATIVE_INFINITY;
   #alive = true;
   #pausedSteps: (() => void)[] | null = null;
@@ -191,7 +191,7 @@ export class ServerProcess {
     this.#endPause = this.faultPeriods.add('process');
   }
 
-  /** @param suspendedMs for how much of the pause the whole machine was suspended */
+  /** @param suspendedMs the part of the pause in which the whole machine was suspended */
   resume(suspendedMs = 0): void {
     this.#suspendedMs += suspendedMs;
     if (suspendedMs > 0) this.#wokeAt = Number.POSITIVE_INFINITY;

@@ -23,7 +23,7 @@ import type { SimulatedCassandra } from './cassandra.ts';
 
 /** The driver's time-out for one request. */
 const REQUEST_MS = 6_000;
-/** A request that takes longer counts as a fault. */
+/** A request that takes longer than this counts as a fault. */
 const SLOW_MS = 50;
 /** The longest extra latency of a request to a slow table. */
 const SLOW_TABLE_MS = 3_500;
@@ -183,7 +183,7 @@ export class SimulatedConnection implements WideColumnDatabase {
     faults.inFlightUntil = Math.max(faults.inFlightUntil, loop.now + ms);
   }
 
-  /** Draws the fate of a request over a silent link: it is lost, its answer is lost, or it arrives late. */
+  /** Draws the fault of a request during a silent outage: a lost request, a lost answer, or a late arrival. */
   #drawSilence() {
     return this.#cassandra.faults.random.weighted({ 'unknown-before': 4, 'unknown-after': 1, 'unknown-later': 1 });
   }

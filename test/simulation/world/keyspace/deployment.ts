@@ -41,7 +41,7 @@ import { Network } from './network.ts';
 const TOMBSTONES_PER_ROW = 16;
 /** The tables have all durable rows within this time, when no fault occurs. */
 const WRITTEN_MS = 15_000;
-/** Rows that nothing needs are deleted within this time. It allows for two passes of the journal cleaner. */
+/** Servers delete obsolete rows within this time. It allows for two passes of the journal cleaner. */
 const GARBAGE_MS = 40_000;
 /** The timers that an idle server may have: its periodic jobs, requests in flight, and a ping of each peer. */
 const IDLE_TIMERS = 40;
@@ -118,7 +118,7 @@ export class KeyspaceDeployment implements Deployment {
     return (await auditTables(new MemoryStore(this.tables, () => 0))).map((fault) => `tables: ${fault}`);
   }
 
-  /** Compares the tables with the journals. Some runs also stop all servers, for `ebbmark audit`. */
+  /** Compares the tables with the ledger. Some runs also stop all servers, for `ebbmark audit`. */
   async checkRecovery(servers: Servers, random: Random): Promise<readonly string[]> {
     const { profile, servers: count } = this.#context.scenario;
     const jumpsMs = this.#nemesis.commonJumpsMs;
@@ -164,7 +164,7 @@ export class KeyspaceDeployment implements Deployment {
     return this.#attempts.leases(calls);
   }
 
-  /** The rules that commits have broken. Unlike `violations`, they need no history of calls. */
+  /** The commit checker's violations. Unlike `violations`, they need no history of calls. */
   get commitViolations(): string[] {
     return this.#checker.violations;
   }

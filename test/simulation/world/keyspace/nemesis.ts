@@ -130,8 +130,8 @@ export class Nemesis {
   }
 
   /**
-   * Freezes a server in the middle of a hand-over or a failover, and then often the server that takes over from it.
-   * A move takes milliseconds, so faults at random times would hardly ever hit one.
+   * Freezes a server during a hand-over or a failover. In half of the cases, it then freezes the next server that moves
+   * a shard. A move takes milliseconds, so random faults would rarely hit one.
    */
   async #interruptMove({ servers, random, target, ms }: Injection): Promise<void> {
     if (servers.wanted < MAX_SERVERS && random.chance(0.6)) servers.add();
@@ -149,8 +149,8 @@ export class Nemesis {
   }
 
   /**
-   * Freezes a server while it commits new tasks. It resumes a day later, when the other servers may have deleted its
-   * journal, and the message ids of its calls have expired.
+   * Freezes a server for a day while it commits new tasks. Meanwhile the message ids of its calls expire, and the other
+   * servers may delete its journal.
    */
   async #freezeForADay({ servers, random }: Injection): Promise<void> {
     const { loop } = this.#context;

@@ -122,7 +122,7 @@ export class SingleServerDeployment implements Deployment {
     const { rates } = this.#faults;
     const isRestarting = random.chance(0.3);
     for (let round = 0; round < 6; round++) {
-      // Injects store errors in the first two rounds, and restarts in some runs. Old tasks must still be deleted.
+      // Old tasks must be deleted despite store errors in the first two rounds, and a kill per round in some runs.
       this.#faults.rates = round < 2 ? { ...rates, unavailable: 0.05 } : rates;
       if (isRestarting) servers.pick(random)?.process.exit('kill');
       await this.#loop.sleep(RETENTION_MS * 0.625);

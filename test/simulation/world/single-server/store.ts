@@ -1,9 +1,9 @@
 /**
  * The simulated store models SQLite. It keeps its tables in memory and injects faults. It applies a commit as soon as
- * the server sends it, so later reads see it. It rolls back commits that are not durable when the server dies or a
- * commit is refused.
+ * the server sends it, so later reads see it. After a crash or a refusal, it rolls back all commits that are not
+ * durable.
  *
- * A commit is sent, arrives, becomes durable, and is answered. A refused commit takes all later commits with it.
+ * A commit is sent, arrives, becomes durable, and is answered. A refusal also rejects all later commits.
  */
 import { afterTopic, type CheckpointWalk, wholeTopics } from '../../../../src/storage/checkpoint-walk.ts';
 import type { ActivePage, TimerEntry, TimerPage } from '../../../../src/storage/indexes.ts';
