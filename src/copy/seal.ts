@@ -3,10 +3,7 @@ import { readSeal, StoreSealedError } from '../storage/seal.ts';
 import type { Change } from '../storage/store.ts';
 import type { SealRow } from '../storage/tables.ts';
 
-/**
- * After this many commits, a copy waits until Cassandra's tables have their rows. This limits the unwritten rows in
- * memory.
- */
+/** After this many commits, a copy flushes Cassandra's journal to the tables. This bounds the rows in memory. */
 const COMMITS_PER_FLUSH = 8;
 
 /** Reads and changes the seal of one store (`storage/seal.ts`). */

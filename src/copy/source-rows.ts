@@ -12,9 +12,7 @@ import { cellsOf, type Item, keyOf, type Position, type TableRow } from './items
 import { logItems, type Route } from './logs.ts';
 import { CONVERTERS, type Converter } from './reshard.ts';
 
-/**
- * The tables that need no scan. `logs.ts` reads tasks and their content log by log, and each store keeps its own seal.
- */
+/** The tables that need no scan. `logs.ts` reads tasks and their content log by log. Each store keeps its own seal. */
 const NOT_SCANNED: readonly Table[] = ['task', 'delayed', 'content', 'seal'];
 
 const isOfShard = (table: Table): boolean => (TABLES[table].key as readonly string[]).includes('shard');

@@ -51,7 +51,7 @@ export const commandOf = (words: string): string =>
 
 /** How long a call waits for its answer. A read may wait for a failover, and a change may concern millions of tasks. */
 const TIMEOUT_MS = { read: 20_000, change: BULK_MS };
-/** `serverNow` ignores a clock skew up to this size, because the `Date` header is delayed and has only seconds. */
+/** `serverNow` ignores a clock skew up to this size, because the `Date` header arrives late and lacks milliseconds. */
 const SKEW_MS = 5_000;
 
 let skewMs = 0;

@@ -95,7 +95,7 @@ function useReportIfStale(at: number, error: CallError | null): void {
   }, [at, error?.message]);
 }
 
-/** The oldest data on the page that the server has failed to renew. Undefined: all data are current. */
+/** Returns the failing poll with the oldest data on the page. Undefined: all data are current. */
 export function useStale(): Stale | undefined {
   const [oldest, setOldest] = useState<Stale>();
   useLayoutEffect(() => {

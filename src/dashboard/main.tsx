@@ -91,7 +91,7 @@ function Frame({ route }: { readonly route: Route }) {
   const me = useLive<Me>(path('me'), 60_000);
   if (me.error?.code === 'unauthenticated') return <Login />;
   if (me.data === null && (me.error !== null || storedKey() !== null)) return <Missing live={me} />;
-  // The page renders before /me has answered, but without buttons.
+  // Without a stored key, the page renders before /me has answered, but hides its action buttons.
   const caller = me.data ?? NOBODY;
   const { name } = caller;
   // A task's URL begins with its topic, but the menu highlights "Tasks" for it.
@@ -232,8 +232,8 @@ function Login() {
   );
 }
 
-// Ignores the second click of a double click on a button. A fast server has answered the first one by then, so the
-// second would run a schedule twice, or hit the button that has replaced the first one, such as Resume after Pause.
+// Ignores the second click of a double click on a button. A fast server has already answered the first click. The
+// second would then run a schedule twice, or hit a new button, such as Resume after Pause.
 document.addEventListener(
   'click',
   (event) => {

@@ -1,6 +1,6 @@
 /**
  * All calls that change one task. Each takes the task as the page shows it, and sends that state as its precondition.
- * So the server refuses the change if the task has moved on, however old the page is.
+ * So the server refuses a change from a stale page if the task's state or lease differs.
  */
 import type { RedriveResult, TaskInfo } from '../api/queue.ts';
 import { CallError, call, path, withQuery } from './api.ts';

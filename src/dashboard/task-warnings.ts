@@ -14,7 +14,7 @@ const UNCHECKED = 'The page has not checked all topics, so the following may not
 const NEWER_PAYLOAD =
   'A producer can replace the payload of a waiting task that has a message id. This cancels the newest payload, even if the page has not shown it.';
 
-/** A topic or a prefix, and the most tasks that an action changes there. Without a count, it may change all. */
+/** A topic or a prefix, and the maximum number of its tasks that an action changes. No count means no limit. */
 export interface Bound {
   readonly topic: string;
   readonly count?: number;

@@ -26,7 +26,7 @@ export interface Batch<R> {
 /** The result of a batch. */
 export type Committed =
   | { readonly is: 'committed' }
-  /** The batch was not committed, because another worker has advanced the input. */
+  /** The sink did not commit the batch, because another worker has taken or advanced the input. */
   | { readonly is: 'overtaken'; readonly standing: Standing }
   /** The batch fails even in a commit of its own, during or after the user's `write`. */
   | { readonly is: 'refused'; readonly error: WriteError }
@@ -201,8 +201,8 @@ export class Committer<R, T> {
   }
 
   /**
-   * Looks up the inputs of batches whose commit was refused or has failed, and answers the batches that need no retry.
-   * @param isRefused true if the sink rejected the batches as outdated; false if the commit's outcome is unknown
+   * Looks up the inputs after a failed guard or a failed commit. Answers the batches that need no retry.
+   * @param isRefused true if the batches failed the guard; false if the commit's outcome is unknown
    * @returns the batches to commit again
    */
   async #reopen(group: readonly Waiting<R>[], isRefused: boolean): Promise<readonly Waiting<R>[]> {
@@ -278,7 +278,7 @@ export class Committer<R, T> {
 /** A group of batches is split in half after this many failed commits. A database outage counts as one failure. */
 const ATTEMPTS = 3;
 const YIELD_MS = 50;
-/** Readers pause when the waiting batches reach this multiple of the batch size. */
+/** Readers pause while the uncommitted batches exceed this multiple of `batch.bytes`. */
 const BATCHES_IN_MEMORY = 4;
 /** The maximum number of inputs in one commit, including inputs without records. */
 const MAX_MOVES = 1_000;

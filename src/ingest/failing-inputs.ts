@@ -8,8 +8,8 @@ import type { Settings } from './context.ts';
 /** The maximum number of held messages with failing inputs. */
 const MAX_MESSAGES = 100;
 /**
- * The bounds and the growth of a failing input's redelivery delay. It grows fast to save deliveries, because SQS moves
- * a message to its dead letters after a fixed number of them.
+ * The bounds and the growth of a failing input's redelivery delay. The delay grows fast, because SQS moves a message to
+ * its dead letters after a fixed number of deliveries.
  */
 const AWAY_MS = { min: 30_000, max: 600_000, factor: 4 };
 

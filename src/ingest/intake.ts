@@ -27,7 +27,7 @@ export class Intake {
     this.deliveries = new Deliveries(context);
   }
 
-  /** Receives until the signal is aborted. Resolves when the worker has all received inputs. */
+  /** Receives messages until the signal aborts. Resolves after it has passed all their inputs to the worker. */
   async run(stopping: AbortSignal): Promise<void> {
     const { environment, log, name, prefetch, heldBytes } = this.#context;
     for (let failures = 0; !stopping.aborted; ) {

@@ -25,9 +25,9 @@ export interface PipelineOptions<R, T, Q> {
   readonly name: string;
   /** The queue whose messages name the inputs. */
   readonly from: QueuePort;
-  /** How to find the inputs in a message: the name of a format, or your own function. */
+  /** How to find the inputs in a message: the name of a built-in preprocessor, or your own function. */
   readonly messages: keyof typeof PREPROCESSORS | Preprocessor;
-  /** Selects the inputs to read, such as `({ name }) => name.endsWith('.gz')`. Others count as done. Default: all. */
+  /** Selects the inputs to read, such as `({ name }) => name.endsWith('.gz')`. Default: all. */
   readonly filter?: (input: Input) => boolean;
   /** Reads the records of an input. Not needed for `inline` messages, whose payloads are the records. */
   readonly read?: Reader<R, Q>;
@@ -55,15 +55,15 @@ export interface PipelineOptions<R, T, Q> {
   /** How many inputs are read at the same time. Default: 16. */
   readonly concurrency?: number;
   /**
-   * The maximum number of messages in progress. Default: 2,000 for `inline` messages, otherwise four times
-   * `concurrency`.
+   * The number of inputs in progress at which the worker stops receiving messages. Default: 2,000 for `inline`
+   * messages, otherwise four times `concurrency`.
    */
   readonly prefetch?: number;
   /** How long to retry a failing input before it is marked as dead, in milliseconds. Default: 600,000. */
   readonly retryMs?: number;
   /**
-   * How long the database keeps the row of a finished input, in milliseconds. Default: 14 days. A message that arrives
-   * after that counts as a new input.
+   * How long the database keeps the row of a finished input, in milliseconds. Default: 14 days, and never less than ten
+   * times `commitTimeoutMs`. If a message names the input after that, the pipeline reads it again.
    */
   readonly keepMs?: number;
   /** How many rows of finished inputs the database keeps. Default: all. */

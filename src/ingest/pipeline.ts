@@ -46,7 +46,7 @@ export interface Ingested {
   readonly done: number;
   /** Marked as dead, now or earlier. */
   readonly dead: number;
-  /** Left to another worker, or not finished before the pipeline was drained. */
+  /** Left to another worker, interrupted by a drain, or skipped as too old (see `Listed.createdAt`). */
   readonly open: number;
 }
 
@@ -91,7 +91,7 @@ export class Pipeline<R = any, T = unknown, Q = never> {
    * Ingests until the pipeline is drained. It retries after failures of the queue or the database.
    *
    * @returns resolves when all messages are committed or released. Rejects if the tables cannot be created
-   * @throws QueueError `invalid-input` if the pipeline is running or has run before
+   * @throws QueueError `invalid-input` if the pipeline is running, or an earlier run has closed its queue
    */
   async run({ signal }: RunOptions = {}): Promise<void> {
     if (this.#isRunning || this.#isOver)
@@ -117,10 +117,10 @@ export class Pipeline<R = any, T = unknown, Q = never> {
   }
 
   /**
-   * Stops `run`, `redrive` and `backfill`. Resolves when all their work is committed or released. A partly read input
-   * is committed up to its current position, and another worker continues it. If the database or the queue does not
-   * answer, it gives up after 15 seconds. No record is lost then, but other workers must wait for the inputs to become
-   * stale.
+   * Stops `run`, `redrive` and `backfill`. Resolves when all their work is committed or released. The worker commits a
+   * partly read input up to its current position, and another worker continues it. The drain waits at most 10 seconds
+   * for the database, and 15 for the queue. A time-out loses no record, but other workers must wait until the inputs
+   * are stale.
    */
   async drain(): Promise<void> {
     const jobs = [...this.#jobs];
@@ -143,8 +143,8 @@ export class Pipeline<R = any, T = unknown, Q = never> {
   }
 
   /**
-   * Resumes dead inputs, and inputs whose worker has died, at their last position. This process reads them, even if
-   * `run` is not active.
+   * Resumes dead inputs, and other unfinished inputs without a live owner, at their last position. This process reads
+   * them, even if `run` is not active.
    *
    * @param ids ids from `inputs`. Default: all unfinished inputs
    */

@@ -5,7 +5,7 @@
  * each input was read, its *position*. Records and position are committed in one transaction. So each record is stored
  * exactly once, even if a message comes several times.
  *
- * The ports never compare times from different clocks. So the clocks of queue, database and process may differ.
+ * The clocks of queue, database and process may differ. Only a backfill compares two clocks (see `Listed.createdAt`).
  */
 import { createHash } from 'node:crypto';
 import type { JsonValue, TaskPayload } from '../api/queue.ts';
@@ -80,8 +80,8 @@ export const keyOf = ({ identity }: Pick<Input, 'identity'>): string =>
   createHash('sha256').update(JSON.stringify(identity)).digest('base64url');
 
 /**
- * The inputs of a message. The pipeline acknowledges the message when all of them are done. If there are none, it does
- * so at once.
+ * The inputs of a message. The pipeline acknowledges the message when all of them are done or dead. It acknowledges a
+ * message without inputs at once.
  */
 export interface Contents {
   readonly inputs: readonly Input[];
@@ -94,7 +94,10 @@ export interface Contents {
   readonly malformed?: string;
 }
 
-/** Finds the inputs of a message. It runs for each delivery, so it should be fast. It must not throw. */
+/**
+ * Finds the inputs of a message. It runs for each delivery, so it should be fast. If it throws, the message counts as
+ * malformed.
+ */
 export type Preprocessor = (message: Message) => Contents | Promise<Contents>;
 
 /**
@@ -132,8 +135,8 @@ export type Chunk<R> = Step<R> | BadStep | readonly (Step<R> | BadStep)[];
 /** An input that `Reader.list` has found, or that a redrive has found in the database. */
 export interface Listed extends Input {
   /**
-   * When the input was created, in milliseconds since 1970. An input without a row is skipped if it was created before
-   * the newest pruned input finished. Such an input may already have been ingested, and its row pruned.
+   * When the input was created, in milliseconds since 1970. A backfill skips an input without a row unless it is newer
+   * than all pruned inputs (see `SinkPort.commit`). The pipeline may have ingested it before.
    */
   readonly createdAt?: number;
 }
@@ -145,8 +148,8 @@ export interface Reader<R, Q = never> {
    * room, so memory stays bounded.
    *
    * An UnrecoverableError marks the input as dead at its last position. After any other error, the pipeline retries for
-   * `retryMs`, from the last committed position. A reader that yields nothing for twice the commit time-out loses its
-   * input.
+   * `retryMs`, from the last committed position. If a reader yields nothing for twice the commit time-out, the worker
+   * releases the input.
    *
    * @param signal aborted when the pipeline needs no more records
    */
@@ -163,7 +166,7 @@ export interface Reader<R, Q = never> {
 
 /**
  * - `reading`: the input is partly committed, and a worker reads the rest.
- * - `waiting`: the input is partly committed, and has no owner. The next worker that gets its message continues.
+ * - `waiting`: the input is unfinished, and has no owner. The next worker that gets its message continues.
  * - `done`: the input is fully committed.
  * - `dead`: the input has failed for good. Only a redrive continues it.
  */
@@ -200,7 +203,7 @@ export type Standing =
 
 /** The result of `SinkPort.open`. */
 export interface Opened {
-  /** The time of the database, in milliseconds since an arbitrary moment. */
+  /** The time of the database, in milliseconds since 1970, like `Listed.createdAt`. */
   readonly at: number;
   /** The state of each input, by key. */
   readonly standings: ReadonlyMap<string, Standing>;
@@ -278,8 +281,7 @@ export interface SinkPort<T> {
    *
    * - A known input passes if the worker still owns it, and its position is unchanged.
    * - A new input passes if it still has no row, and cannot be a finished input whose row was pruned. To rule that out,
-   *   the move's `since` (a time at which the queue still had the message) must be more than two commit time-outs after
-   *   the latest end of a pruned input.
+   *   `Move.since` must be more than two commit time-outs after the latest finish time of a pruned input.
    *
    * Then the sink stores the rejects of the moves that passed, and calls `write` if any has passed. The transaction
    * that `write` gets must refuse all calls after `write` has ended.

@@ -1,4 +1,4 @@
-/** A reject is a bad record that the pipeline has set aside in the table `ebbmark_rejects`, to go on after it. */
+/** A reject is a bad record that the pipeline stores in the table `ebbmark_rejects`, and then skips. */
 import { inspect } from 'node:util';
 import { textOfError } from '../core/errors.ts';
 import { jsonText } from '../core/json.ts';
@@ -27,7 +27,7 @@ function textOf(record: unknown): string {
   }
 }
 
-/** The code of a database error. Query builders put the driver's error into `cause`. Empty if there is none. */
+/** The code of a database error, or an empty string. Query builders put the driver's error into `cause`. */
 export function codeOf(error: unknown): string {
   const { code, cause } = Object(error) as { readonly code?: unknown; readonly cause?: { readonly code?: unknown } };
   return String(code ?? cause?.code ?? '');

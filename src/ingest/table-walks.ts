@@ -38,7 +38,7 @@ export async function* unfinished<R, T>(
   { sink, name }: Context<R, T>,
   wanted: ReadonlySet<string> | null,
 ): AsyncGenerator<readonly Listed[]> {
-  // Lists `reading` first: inputs that a redrive takes over become `reading`, and would be listed twice.
+  // Lists `reading` first. A redrive sets inputs to `reading`, so another order would list them twice.
   for (const state of ['reading', 'waiting', 'dead'] as const) {
     for (let after: string | undefined, limit = FIRST_PAGE, isMore = true; isMore; ) {
       const page = await sink.list(name, { state, after, limit });

@@ -13,7 +13,7 @@ import type { QueuePort, SinkPort } from './ports.ts';
 const POLL_MS = 20_000;
 /** The minimum time-out of `prepare`, `prune` and `list`, which can be slow even if commits are fast. */
 const SLOW_CALL_MS = 60_000;
-/** How long a stopping job waits for the database, and then for the queue. */
+/** How long a stopping job waits for the database and for the queue. Both timers start at the stop. */
 const DRAIN_MS = { database: 10_000, queue: 15_000 } as const;
 
 /** Runs a call. @throws if it takes longer than `ms`, or if `givingUp` is aborted first */

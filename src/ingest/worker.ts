@@ -22,7 +22,7 @@ import { versionAdvice, warnOfDeadInputs, warnOfEarlierVersions } from './versio
 export interface InputRequest {
   readonly input: Input;
   readonly requester: Requester;
-  /** The value for `Move.since`: a database time at which the input existed. Default: `now` of `Worker.take`. */
+  /** The value for `Move.since`. A backfill passes `Listed.createdAt`. Default: `now` of `Worker.take`. */
   readonly since?: number | undefined;
 }
 
@@ -164,7 +164,7 @@ export class Worker<R, T> {
     this.#notify();
   }
 
-  /** Starts readers for waiting inputs. */
+  /** Starts readers for ready inputs. */
   #read(): void {
     while (this.#ready.length > 0 && this.#readers < this.#context.concurrency) {
       this.#readers++;
@@ -205,7 +205,7 @@ export class Worker<R, T> {
     }
   }
 
-  /** Ends a missing input. If nothing of it was read, stores it as `waiting`, so that a later message can retry it. */
+  /** Ends a missing input. An unread input does not become `done`, so that a later message can retry it. */
   #skip(work: ActiveInput<R>, err: unknown): void {
     const { log, name } = this.#context;
     log.warn({ err, pipeline: name, input: work.input.name }, 'skipped a missing input');

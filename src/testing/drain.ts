@@ -14,8 +14,8 @@ import { NOT_SETTLED, timedOut } from './timeout-error.ts';
 import { type WaitOptions, waitLimits } from './wait-for.ts';
 
 /**
- * Works on a task. A handler that returns completes the task, with the returned JSON value as its result. A handler that
- * throws fails the attempt.
+ * Works on a task. The drain completes the task, with the handler's JSON value as its result. If the handler throws or
+ * returns an Error, the attempt fails.
  */
 export type DrainHandler = (task: DrainTask) => unknown;
 
@@ -78,7 +78,7 @@ export class Drain {
     this.#patience = new Patience(pace, realMs);
   }
 
-  /** Works on tasks and moves the clock until no task is left. @throws TestTimeoutError if a time limit is reached first */
+  /** Works on tasks and moves the clock until no task is left. @throws TestTimeoutError at a time limit */
   async run(): Promise<DrainReport> {
     const before = this.#queue.status();
     const began = this.#pace.clock.now;

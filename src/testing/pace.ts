@@ -6,7 +6,7 @@ import type { VirtualClock } from './virtual-clock.ts';
 // Captured at load, so that a test's fake timers do not affect this file.
 const { clearTimeout, setTimeout } = timers;
 
-/** While a task is leased, the clock moves only after this many turns of the event loop without a write to the queue. */
+/** While a task is leased, the clock moves only after this many turns of the event loop without a write. */
 const QUIET_TURNS = 10;
 /** How often a wait checks for changes outside the queue, in milliseconds of real time. */
 const POLL_MS = 5;
@@ -27,7 +27,7 @@ export class Pace {
     this.#isLeased = isLeased;
   }
 
-  /** The number of writes to the queue so far. */
+  /** The number of changes so far: writes to the queue, ended handlers, and tasks found for idle workers. */
   get changes(): number {
     return this.#changes;
   }

@@ -43,8 +43,8 @@ const LAST_TIME = Date.UTC(9999, 0, 1);
  *     await queue.enqueue('mail/welcome', { payload: { to: 'ada@example.org' }, delayMs: 60_000 });
  *     await queue.drain(async (task) => send(task.payload));
  *
- * Delayed tasks, back-offs, leases and waits follow this clock. `advance` moves it without waiting for workers, so leases
- * can run out. `waitFor` and `drain` move it as far as needed, and stop it while a worker has a task.
+ * Delayed tasks, back-offs, leases and waits follow this clock. `advance` does not wait for workers, so leases can run
+ * out. `waitFor` and `drain` move the clock as far as needed, but not while a task is leased.
  *
  * The queue never keeps a process alive. `stop` ends calls that still wait.
  */
@@ -85,8 +85,8 @@ export class TestQueue extends QueueBase implements Queue {
   }
 
   /**
-   * Moves the clock. Timers fire in order on the way: for delayed tasks, back-offs, waits, and leases that run
-   * out. Pending promises continue between timers, but `advance` does not wait for files or connections. Parallel calls run one by one.
+   * Moves the clock. The timers of delayed tasks, back-offs, waits and leases fire in order. Pending promises continue
+   * between timers, but `advance` does not wait for I/O. Parallel calls run one by one.
    *
    * @param ms a whole number of milliseconds. With 0, only pending promises continue
    * @throws QueueError `invalid-input`
@@ -103,9 +103,8 @@ export class TestQueue extends QueueBase implements Queue {
   }
 
   /**
-   * Waits for a task, or until a function returns a truthy value. Moves the clock only as far as needed. While a worker has
-   * a task the clock stands still, and the worker has `realMs` of real time for it.
-   *
+   * Waits for a task, or until a function returns a truthy value. Moves the clock only as far as needed. While a task
+   * is leased, the clock stops, and the worker has `realMs` of real time to settle the task.
    * @returns the task, or the value of the function
    * @throws TestTimeoutError
    */
@@ -127,9 +126,9 @@ export class TestQueue extends QueueBase implements Queue {
   }
 
   /**
-   * Works until no task is ready, delayed or leased. With a handler, `drain` leases the tasks and settles them. Without one,
-   * workers of the test have to do that. Moves the clock past delays, back-offs and limits, by at most `withinMs` (default: a
-   * week). While a worker has a task the clock stands still, and the worker has `realMs` of real time for it.
+   * Works until no task is ready, delayed or leased. With a handler, `drain` leases the tasks and settles them.
+   * Otherwise the test's own workers must. Moves the clock past delays, back-offs and limits, by at most `withinMs`
+   * (default: a week). While a task is leased, the clock stops, and the worker has `realMs` of real time to settle it.
    *
    * @throws TestTimeoutError if tasks are left. The error lists them
    */

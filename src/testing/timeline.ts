@@ -7,8 +7,8 @@ interface Step {
 }
 
 /**
- * A clock that jumps from one event to the next on command. An hour of virtual time costs only the work of its events. Events of the
- * same time run in the order in which they were added.
+ * A clock that jumps to the next event at each `step`. An hour of virtual time costs only the work of its events.
+ * Events with the same time run in insertion order.
  */
 export class Timeline {
   /** Milliseconds since the start. */

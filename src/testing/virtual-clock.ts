@@ -8,7 +8,7 @@ import { Timeline } from './timeline.ts';
 const { setImmediate } = timers;
 
 /**
- * An environment for a queue, with a clock that moves only on command and with seeded randomness. Its timers do not keep the
+ * An environment for a queue, with seeded randomness and a clock that only the caller moves. Its timers do not keep the
  * process alive.
  *
  * A timer of 0 ms does not need the clock. It runs in the next turn of the event loop.

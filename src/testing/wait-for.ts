@@ -8,11 +8,11 @@ import { NOT_SETTLED, nameOf, timedOut } from './timeout-error.ts';
 
 /** The time limits of `waitFor` and `drain`. */
 export interface WaitOptions {
-  /** How far the clock of the queue may move, in milliseconds. Default: an hour. */
+  /** How far the clock of the queue may move, in milliseconds. Default: an hour, or a week for `drain`. */
   readonly withinMs?: number;
   /**
-   * How long to wait in real time while the clock of the queue stands still, in milliseconds. Each write to the queue restarts
-   * this time. Default 4,000, less than the default time limit of most test runners.
+   * The time-out while the queue's clock is stopped, in milliseconds of real time. Each write to the queue restarts it.
+   * Default 4,000, less than the default time limit of most test runners.
    */
   readonly realMs?: number;
 }

@@ -134,8 +134,8 @@ function Letters({ prefix, reason }: { readonly prefix: string; readonly reason:
 }
 
 /**
- * The Redrive and Discard buttons of a group. Each request is limited to the topics and counts that its dialog shows.
- * So the server never changes more tasks than the user confirmed.
+ * The Redrive and Discard buttons of a group. If the dialog lists all topics and counts, the request is limited to
+ * them. Otherwise it covers all dead letters with this error below the prefix.
  */
 function Buttons(props: { readonly prefix: string; readonly group: DeadLetterGroup; readonly isSample: boolean }) {
   const { prefix, group, isSample } = props;

@@ -25,7 +25,7 @@ export function Overview({ query }: { readonly query: URLSearchParams }) {
   const all = useLive<Cluster>(prefixes === null ? path('admin', 'servers') : null).data;
   const cluster = all && { ...all, gone: all.gone.filter(({ lastSeenAt }) => serverNow() - lastSeenAt < NEWS_MS) };
   const outages = cluster && <Outages cluster={cluster} />;
-  // The overview's data do not arrive while a shard has no owner, so the outage is shown without them.
+  // Shows outages even without the overview's data, which do not arrive while a shard has no owner.
   if (live.data === null)
     return (
       <>

@@ -163,7 +163,7 @@ export const Facts = ({ facts }: { readonly facts: Readonly<Record<string, Compo
   </dl>
 );
 
-/** A table. A head that ends with `#` is aligned like a number. On a phone, each row becomes a block. */
+/** A table. A header that ends with `#` marks a numeric column. On a phone, each row becomes a block. */
 export const Table = ({ heads, children }: Parent & { readonly heads: readonly ComponentChildren[] }) => (
   <table>
     <thead>
@@ -185,7 +185,7 @@ export const Table = ({ heads, children }: Parent & { readonly heads: readonly C
   </table>
 );
 
-/** A cell with a number, grey if it is zero. A phone shows the label in place of the table's head. */
+/** A cell with a number, grey if it is zero. A phone shows the label in place of the column header. */
 export const NumberCell = ({ label, of }: { readonly label: string; readonly of: number | string | null }) => (
   <td class={of === 0 || of === null ? 'number zero' : 'number'} data-label={label}>
     {typeof of === 'number' ? count(of) : (of ?? '–')}

@@ -72,7 +72,7 @@ export function Cursors({ cursors, settings }: { readonly cursors: TopicCursors;
 
 const isFinished = ({ completionCursor, nextId }: PriorityCursors): boolean => completionCursor === nextId;
 
-/** How many tasks between the cursors have ended, or have moved to another row. */
+/** How many tasks between the cursors have ended, or have moved to another log. */
 const overtaken = ({ lag, openCount }: PriorityCursors): number => lag - openCount;
 
 /**

@@ -44,7 +44,7 @@ export const NAMED: Readonly<Record<string, Labels>> = {
 export const LABELS: Labels = Object.assign({}, ...Object.values(NAMED));
 export const labelOf = (name: SettingName): string => LABELS[name] ?? name;
 
-/** Says what a change of settings does, and warns if it touches an order or a limit. */
+/** Lists the old and new values of changed settings, and the warnings of `checkSettings`. */
 export function Consequences({ info, patch }: { readonly info: TopicInfo; readonly patch: SettingsPatch }) {
   const { topic, settings, sources = {} } = info;
   return (

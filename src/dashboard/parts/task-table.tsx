@@ -1,4 +1,4 @@
-/** A table of tasks, with tick boxes to retry, cancel or reprioritise several at once. */
+/** A table of tasks, with checkboxes to retry, cancel or reprioritise several at once. */
 import { ArrowUpDown, Ban, RotateCcw } from 'lucide-preact';
 import type { ComponentChildren } from 'preact';
 import { useLayoutEffect, useRef, useState } from 'preact/hooks';
@@ -167,7 +167,7 @@ export function TaskTable({
   );
 }
 
-/** The time to show for a task. The first that exists of: its end, its due time, its last attempt, its enqueue. */
+/** The time to show for a task: its end, or else its due time, its last attempt, or its enqueue. */
 function since(task: WireTask): number {
   const last = task.attempts.at(-1);
   return endOf(task) ?? task.settledAt ?? task.dueAt ?? last?.endedAt ?? last?.leasedAt ?? task.enqueuedAt;
@@ -215,7 +215,7 @@ function Bulk({ tasks, isDisabled, lockDuring, onStart, onDone }: BulkProps) {
       const failures: string[] = [];
       let changed = 0;
       const stopped = new Set<string>();
-      // One call at a time, the oldest task first, so that retried tasks keep their order.
+      // Changes the tasks one by one, oldest first, so that retried tasks keep their order.
       for (const task of some.toSorted((a, b) => (a.id < b.id ? -1 : 1))) {
         if (stopped.has(task.topic)) continue;
         try {

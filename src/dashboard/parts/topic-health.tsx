@@ -55,7 +55,7 @@ export interface Attempts {
   readonly expired: number;
 }
 
-/** A topic's health is judged by about this many recent attempts. A longer window would hide a new problem. */
+/** The page judges a topic by about this many recent attempts. A longer window would hide a new problem. */
 const ENOUGH_ATTEMPTS = 50;
 const FAILING_SHARE = 0.25;
 

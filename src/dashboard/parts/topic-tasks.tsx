@@ -38,7 +38,7 @@ export function TopicTasks(props: {
   const [fullest] = useState<TaskState>(COUNTED.find((one) => counts[one] > 0) ?? 'done');
   const state = (query.get('state') as TaskState | null) ?? (find === null ? fullest : null);
   const base = path('topics', topic, 'tasks');
-  // The list goes by priority. Within a priority, ready tasks come oldest first, and all others newest first.
+  // The server sorts by priority. Within a priority, ready tasks come oldest first, and all others newest first.
   const order = state === 'ready' ? 'oldest' : 'newest';
   const list = withQuery(base, {
     state,

@@ -20,12 +20,12 @@ const PIECES = 4_096;
 const BIGINT_DIGITS = 1_000;
 /**
  * The limit of values in one JSON record, counted by its commas, colons and opening brackets. Without it, 16 MiB of
- * `[{},{},…]` would exhaust a heap of 512 MB, and again after each restart.
+ * `[{},{},…]` would exhaust a heap of 512 MB after every restart.
  */
 const MAX_VALUES = Math.floor(getHeapStatistics().heap_size_limit / 160);
 /** A numeric key such as `"34"` counts as this many extra values, because V8 allocates an array for such keys. */
 const INDEX_VALUES = 8;
-/** Matches the start of a numeric key, even if its digits are escaped. */
+/** Matches a numeric key and its colon, even if the digits are escaped. */
 const INDEX_NAME = /"(?:\d|\\u003\d){1,10}"\s*:/y;
 
 const isSafe = (text: string): boolean => (isInteger(text) ? Number.isSafeInteger(Number(text)) : keepsDigits(text));

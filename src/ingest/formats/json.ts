@@ -1,6 +1,6 @@
 /**
  * Parses JSON in which line breaks do not delimit the records. A record is a top-level value, or an element of an
- * array. Only one record is in memory at a time.
+ * array. The format parses an array of records one element at a time.
  */
 import { invalid, show, textOfError } from '../../core/errors.ts';
 import { checkFields } from '../../core/fields.ts';

@@ -122,8 +122,8 @@ class SqsQueue implements QueuePort {
   }
 
   async receive(max: number, deadlineMs: number, signal: AbortSignal): Promise<readonly Message[]> {
-    // Polls for at most a quarter of `deadlineMs`. The caller counts the deadline from the start of this call, so a
-    // longer poll would leave too little time to process the messages.
+    // Starts no new poll after a quarter of `deadlineMs`. The caller counts the deadline from the start of this call,
+    // so a longer wait would leave too little time for the messages.
     const until = performance.now() + Math.min(WAIT_MS, deadlineMs / 4);
     do {
       const messages = await this.#receive(max, deadlineMs);

@@ -17,7 +17,7 @@ import { PrefixChecksum } from './prefix-checksum.ts';
 
 /**
  * The size limit of a chunk. It is small, because a format parses a whole chunk at once. The records can take 200 times
- * the chunk's memory, and a chunk of tiny bad records blocks the event loop for a quarter of a second.
+ * the chunk's memory. A chunk of tiny bad records blocks the event loop for 250 ms.
  */
 const CHUNK_BYTES = 8_192;
 /** After parsing for this long, a reader gives the event loop a turn. */
