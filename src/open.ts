@@ -33,7 +33,10 @@ export type { CopyOptions, SavedCopy } from './storage/sqlite/backup-types.ts';
 
 /** The store of a queue, and the options for opening it. */
 export interface OpenOptions {
-  /** `sqlite:PATH`, `cassandra://HOST[,HOST…]/KEYSPACE`, or `sqlite::memory:`, which loses all tasks when the process ends. */
+  /**
+   * `sqlite:PATH`, `cassandra://HOST[,HOST…]/KEYSPACE`, or `sqlite::memory:`, which loses all tasks when the process
+   * ends.
+   */
   readonly store: string;
   /** Credentials for Cassandra. */
   readonly cassandra?: CassandraCredentials;
@@ -45,8 +48,8 @@ export interface OpenOptions {
    */
   readonly reachMs?: number;
   /**
-   * The address and port at which peers, other processes on the same Cassandra keyspace, reach this one. Default: a free
-   * port of 127.0.0.1, which is enough if all of them run on one machine.
+   * The address and port at which peers, other processes on the same Cassandra keyspace, reach this one. Default: a
+   * free port of 127.0.0.1, which is enough if all of them run on one machine.
    */
   readonly peerAddress?: string;
   /** CA and client certificate for calls to other servers on the same keyspace, if they speak TLS. */
@@ -81,8 +84,8 @@ const OPEN_FIELDS: ReadonlySet<string> = new Set<keyof OpenOptions>([
 ]);
 
 /**
- * Opens or creates a store, and starts a queue on it. If a Cassandra cluster cannot be reached, the queue refuses calls with
- * `store-unavailable`.
+ * Opens or creates a store, and starts a queue on it. If a Cassandra cluster cannot be reached, the queue refuses calls
+ * with `store-unavailable`.
  *
  * After any of these errors, the store is unchanged:
  *
@@ -221,8 +224,8 @@ export async function migrateStore(options: Pick<OpenOptions, 'store' | 'cassand
 }
 
 /**
- * Saves a backup to a file, and checks it. The file gets its name when it is complete and on disk. If the process is killed before,
- * it leaves a file that ends with `.partial`.
+ * Saves a backup to a file, and checks it. The file gets its name when it is complete and on disk. If the process is
+ * killed before, it leaves a file that ends with `.partial`.
  *
  * @param queue a queue in this process, or an `HttpQueue`
  * @param path the new file. An existing one is replaced only with `overwrite`

@@ -97,7 +97,8 @@ export function systemEnvironment(log?: { warn(fields: object, message: string):
     used += bytes;
     return used - bytes;
   };
-  // Gives the ULID library pooled random bytes. By default it makes a system call per character: 72 µs per id instead of 1 µs.
+  // Gives the ULID library pooled random bytes. By default it makes a system call per character: 72 µs per id instead
+  // of 1 µs.
   const nextUlid = risingUlids(() => pool[take(1)]! / 256);
   return {
     now: steadyClock(

@@ -1,15 +1,16 @@
 /**
  * The keyring creates, lists, revokes and checks API keys.
  *
- * A key has 256 random bits, and the store holds its SHA-256. Random keys need no slow password hash, and a slow hash would
- * let any caller keep the server busy.
+ * A key has 256 random bits, and the store holds its SHA-256. Random keys need no slow password hash, and a slow hash
+ * would let any caller keep the server busy.
  *
  * Each server caches all keys, so a check needs no read. A revocation reaches the cache as follows:
  *
  * - The revoking server updates its cache before it answers.
  * - On other servers, a call starts a refresh if the cache is older than REFRESH_MS, and waits for it if the cache is
  *   older than STALE_MS. This needs no background job. It also works if the process was paused for a long time.
- * - If the store is unavailable, a server uses its cache for up to OUTAGE_MS. After that, calls fail with `store-unavailable`.
+ * - If the store is unavailable, a server uses its cache for up to OUTAGE_MS. After that, calls fail with
+ *   `store-unavailable`.
  */
 import { createHash, timingSafeEqual } from 'node:crypto';
 import {
@@ -49,7 +50,9 @@ const STALE_MS = 5_000;
 /** How long a call waits for a refresh before it falls back to the stale cache. */
 const STORE_TIMEOUT_MS = 2_000;
 const OUTAGE_MS = 300_000;
-/** The maximum number of attempts to create or revoke a key. An attempt fails if another call changes the keys first. */
+/**
+ * The maximum number of attempts to create or revoke a key. An attempt fails if another call changes the keys first.
+ */
 const ATTEMPTS = 20;
 /** The maximum number of revoked or expired keys that are deleted when a key is created. */
 const DROPPED_AT_ONCE = 100;
@@ -113,7 +116,10 @@ export class Keyring implements KeyCalls {
     this.#env = env;
   }
 
-  /** Authenticates the text of a key. Returns its row, or null if it is invalid. @throws QueueError `store-unavailable` */
+  /**
+   * Authenticates the text of a key. Returns its row, or null if it is invalid.
+   * @throws QueueError `store-unavailable`
+   */
   async check(text: string): Promise<KeyRow | null> {
     const { byId } = await this.#current();
     const id = keyIdOf(text);
@@ -222,7 +228,9 @@ export class Keyring implements KeyCalls {
     throw new QueueError('busy', 'Other calls are changing keys at the same time. Try again.');
   }
 
-  /** Returns the cached keys, after a refresh if needed. They are at most STALE_MS old, unless the store is unavailable. */
+  /**
+   * Returns the cached keys, after a refresh if needed. They are at most STALE_MS old, unless the store is unavailable.
+   */
   async #current(): Promise<Snapshot> {
     const age = this.#age();
     if (age < REFRESH_MS) return this.#cache!;

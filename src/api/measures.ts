@@ -1,6 +1,6 @@
 /**
- * Histograms of a queue's latencies and batch sizes since its start. Every event is recorded, because that costs only a few
- * additions.
+ * Histograms of a queue's latencies and batch sizes since its start. Every event is recorded, because that costs only a
+ * few additions.
  */
 
 /** A histogram. */

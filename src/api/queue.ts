@@ -1,6 +1,6 @@
 /**
- * The API of the queue, the same in process and over HTTP. Times are milliseconds since 1970, by the clock of the store.
- * Durations are milliseconds. A refused call rejects with a `QueueError`, whose `code` says why.
+ * The API of the queue, the same in process and over HTTP. Times are milliseconds since 1970, by the clock of the
+ * store. Durations are milliseconds. A refused call rejects with a `QueueError`, whose `code` says why.
  *
  * Most methods and types derive from the table in `operations/`. This file declares the others.
  */
@@ -100,7 +100,9 @@ export type SettleResult = { readonly [Kind in keyof SettleRequest]-?: readonly 
 /** A consistent copy of the store, which the caller reads in chunks. */
 export type Backup = Snapshot;
 
-/** The calls on the hot path. They are not generated from the table, because each layer handles their batches itself. */
+/**
+ * The calls on the hot path. They are not generated from the table, because each layer handles their batches itself.
+ */
 export interface TaskFlow {
   /**
    * Enqueues tasks. The first task creates the topic. Resolves once the accepted tasks are on disk.
@@ -127,7 +129,10 @@ export interface TaskFlow {
 
 /** A queue in this process. A caller may mutate results, but not the arguments of a pending call. */
 export interface Queue extends QueueMethods, TaskFlow {
-  /** Enqueues tasks, and resolves once they are on disk. A refused task has the `id` null, and a `code` such as `topic-full`. */
+  /**
+   * Enqueues tasks, and resolves once they are on disk. A refused task has the `id` null, and a `code` such as
+   * `topic-full`.
+   */
   enqueue(topic: string, tasks: readonly TaskInput[], options?: EnqueueOptions): Promise<readonly EnqueueResult[]>;
   /** Enqueues one task, and resolves once it is on disk. Rejects if the task is refused. */
   enqueue(topic: string, task: TaskInput, options?: EnqueueOptions): Promise<EnqueueResult>;

@@ -1,4 +1,7 @@
-/** OpenTelemetry spans for calls to an in-process queue. The caller is the HTTP server, or a program that embeds the queue. */
+/**
+ * OpenTelemetry spans for calls to an in-process queue. The caller is the HTTP server, or a program that embeds the
+ * queue.
+ */
 import { SpanKind } from '@opentelemetry/api';
 import { parseLeaseToken } from '../core/lease-token.ts';
 import {
@@ -52,7 +55,9 @@ export function traceLease(lease: () => Promise<readonly LeasedTask[]>): Promise
   });
 }
 
-/** Runs `settle` in a span if the request acks, nacks or releases a task. Extensions and progress reports get no span. */
+/**
+ * Runs `settle` in a span if the request acks, nacks or releases a task. Extensions and progress reports get no span.
+ */
 export function traceSettle(request: SettleRequest, settle: () => Promise<SettleResult>): Promise<SettleResult> {
   const by = tracerOfQueue();
   if (by === null) return settle();

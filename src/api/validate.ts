@@ -198,7 +198,10 @@ export function checkSchedulesRequest({ limit, after, prefix = '' }: FullArgs<'s
 /** The prefix of the metadata names that the queue reserves for itself. */
 const OWN_METADATA = 'ebbmark-';
 
-/** Validates a schedule, and converts it to its stored form. @throws QueueError if the schedule or its task is invalid */
+/**
+ * Validates a schedule, and converts it to its stored form.
+ * @throws QueueError if the schedule or its task is invalid
+ */
 export function checkSchedule(
   name: string,
   input: ScheduleInput,

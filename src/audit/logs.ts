@@ -230,7 +230,9 @@ function countFaults(log: CheckpointRow, found: Counts): readonly [Rule, string]
     : faults;
 }
 
-/** Checks that a log's entry in the timer index is not after its first due task. `entryFault` reports a missing entry. */
+/**
+ * Checks that a log's entry in the timer index is not after its first due task. `entryFault` reports a missing entry.
+ */
 function timerFaults({ store }: Audit, log: CheckpointRow, openDueAt: number | null): readonly [Rule, string][] {
   const dueAt = Math.min(waitingDueAt(log), openDueAt ?? Number.POSITIVE_INFINITY);
   const isLate = log.timerAt !== null && log.timerAt > nextTick(Math.max(dueAt, store.now()) + 1);

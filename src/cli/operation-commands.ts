@@ -1,6 +1,7 @@
 /**
- * Commands that derive from the table of operations. Each operation without a hand-written command gets one, with a flag for
- * each of its options. So the command line does all that the API does. These commands print the API's answer as JSON.
+ * Commands that derive from the table of operations. Each operation without a hand-written command gets one, with a
+ * flag for each of its options. So the command line does all that the API does. These commands print the API's answer
+ * as JSON.
  */
 import type { Command } from 'commander';
 import { invoke, OPERATIONS } from '../api/operations/index.ts';

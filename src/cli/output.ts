@@ -74,7 +74,10 @@ export function table({ nothing, heads, cut = [], rows }: Table, { wide = false 
 export type PageRequest = { readonly limit: number; readonly after?: string };
 export type ListOptions = OutputOptions & PageRequest;
 
-/** Reads the pages of a list up to `--limit`, and prints them as one. @param name the field of a page that has the items */
+/**
+ * Reads the pages of a list up to `--limit`, and prints them as one.
+ * @param name the field of a page that has the items
+ */
 export async function printList<
   Name extends string,
   Page extends Record<Name, readonly unknown[]> & { after?: string },

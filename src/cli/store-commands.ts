@@ -1,6 +1,6 @@
 /**
- * Commands on stores: migrate, back up, restore, copy, unseal, audit, compact. Each imports its code lazily, so that other commands
- * start faster.
+ * Commands on stores: migrate, back up, restore, copy, unseal, audit, compact. Each imports its code lazily, so that
+ * other commands start faster.
  */
 import type { Command } from 'commander';
 import { positive } from './arguments.ts';

@@ -70,8 +70,8 @@ export interface Task<P = unknown, N extends string = string, R = unknown> {
    */
   snooze(ms: number | Duration, change?: TaskChange): Promise<void>;
   /**
-   * Saves progress. If this attempt fails, the next one finds it in `progress`. Await each call before the next, because
-   * concurrent calls can arrive in any order.
+   * Saves progress. If this attempt fails, the next one finds it in `progress`. Await each call before the next,
+   * because concurrent calls can arrive in any order.
    *
    * @param position any JSON value, or bytes. At most 64 KiB
    * @throws QueueError `lease-lost`, `payload-too-large`, `invalid-input`

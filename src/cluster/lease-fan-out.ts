@@ -177,7 +177,8 @@ export class LeaseFanOut {
     let order = this.#rotate(round, sources);
     while (order.length > 0 && !(await this.#takeFrom(round, order[0]!, request))) {
       const rest = order.slice(1);
-      // The first server with tasks uses a turn of its own. Otherwise it would also get those of the empty ones before it.
+      // The first server with tasks uses a turn of its own. Otherwise it would also get those of the empty ones before
+      // it.
       const unasked = sources.map((source) => rest.find((other) => other === source) ?? null);
       order = round.tasks.length > 0 ? rest : this.#rotate(round, unasked);
     }
@@ -215,8 +216,8 @@ export class LeaseFanOut {
         if (await this.#takeFrom(round, source, fromTier)) return;
         if (round.tasks.length > before) leasedFrom.add(source);
       }
-      // Stops if a server may have declined a task of this tier, because it is too large or must not be prefetched. Less
-      // urgent tasks must not overtake it. A call without tasks goes on, unless it only prefetches.
+      // Stops if a server may have declined a task of this tier, because it is too large or must not be prefetched.
+      // Less urgent tasks must not overtake it. A call without tasks goes on, unless it only prefetches.
       if (round.tasks.length < expected && (round.tasks.length > 0 || isPrefetchOnly(request))) return;
       // Stops if a server has not counted its tasks below this tier, because its count had reached `max`. Going on
       // could skip those tasks and break the priority order.

@@ -30,7 +30,10 @@ const STATUS_PATHS = [
 ];
 const EXAMPLE = '{"name": "TypeError"}';
 
-/** Cuts a text to a length, without leaving half of a surrogate pair. Other lone surrogates become U+FFFD, as in the store. */
+/**
+ * Cuts a text to a length, without leaving half of a surrogate pair. Other lone surrogates become U+FFFD, as in the
+ * store.
+ */
 export const cut = (text: string, length: number): string =>
   detached(
     text

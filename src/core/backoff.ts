@@ -1,8 +1,8 @@
 import type { TopicSettings } from './settings.ts';
 
 /**
- * The delay before the next attempt: `backoffMs · 2^(attempt − 1)`, at most `maxBackoffMs`. The upper half of it is random
- * ("equal jitter", https://aws.amazon.com/blogs/architecture/exponential-backoff-and-jitter/).
+ * The delay before the next attempt: `backoffMs · 2^(attempt − 1)`, at most `maxBackoffMs`. The upper half of it is
+ * random ("equal jitter", https://aws.amazon.com/blogs/architecture/exponential-backoff-and-jitter/).
  *
  * @param attempt the number of the failed attempt. The first is 1
  * @param random from 0 up to 1

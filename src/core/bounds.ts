@@ -22,7 +22,10 @@ export const PROGRESS_BYTES = 64 * 1024;
 export const METADATA_BYTES = 8 * 1024;
 export const MESSAGE_ID_BYTES = 2048;
 export const TOPIC_BYTES = 255;
-/** The maximum number of slashes in a prefix with settings or counts. Each level costs memory, and a write per completion. */
+/**
+ * The maximum number of slashes in a prefix with settings or counts. Each level costs memory, and a write per
+ * completion.
+ */
 export const PREFIX_DEPTH = 8;
 export const WORKER_BYTES = 128;
 export const REASON_BYTES = 1024;
@@ -45,7 +48,10 @@ export const LEASE_TASKS = 1_000;
 export const ORDERED_LEASE_TASKS = 100;
 export const SETTLE_ITEMS = 1_000;
 export const LEASE_TOPICS = 1_000;
-/** The maximum number of prefixes in a lease call with `order: 'priority'`. The server searches each of them once per tier. */
+/**
+ * The maximum number of prefixes in a lease call with `order: 'priority'`. The server searches each of them once per
+ * tier.
+ */
 export const PRIORITY_LEASE_PREFIXES = 100;
 export const PAGE_TASKS = 1_000;
 /** The answer to a redrive lists at most this many refused dead letters. */
@@ -58,7 +64,10 @@ export const LEASE_MS = { min: 100, max: 12 * 3_600_000 } as const;
 export const RUN_MS = { min: LEASE_MS.min, max: 3650 * 86_400_000 } as const;
 export const MAX_ATTEMPTS = { min: 1, max: 1_000 } as const;
 export const DELAY_MS = { max: 366 * 86_400_000 } as const;
-/** The timer resolution for delayed tasks. Tasks that are due in the same tick become ready together, at most one tick late. */
+/**
+ * The timer resolution for delayed tasks. Tasks that are due in the same tick become ready together, at most one tick
+ * late.
+ */
 export const DUE_TICK_MS = 25;
 
 export const SCHEDULE_PATTERN_CHARACTERS = 256;
@@ -73,7 +82,10 @@ export const MISSED_COUNTED = 100;
 export const RUNS_KEPT = 6;
 /** The period of the run recorder. It is below the minimum retention, so each run's task still exists. */
 export const RECORD_RUNS_MS = 240_000;
-/** The minimum deduplication window for the task of a schedule's run. It prevents a duplicate if a server repeats the run. */
+/**
+ * The minimum deduplication window for the task of a schedule's run. It prevents a duplicate if a server repeats the
+ * run.
+ */
 export const FIRING_WINDOW_MS = 86_400_000;
 
 /** The maximum number of API keys in one store. Every server caches all of them, at about 500 bytes each. */
@@ -106,7 +118,9 @@ export const KEY_TIME = {
   longestRestMs: 5_000,
   /** The server delays a refusal by this time. Otherwise the caller could repeat the call in a busy loop. */
   refusalDelayMs: 1_000,
-  /** The assumed processing speed of bodies and answers. It converts their size into time that is charged to the key. */
+  /**
+   * The assumed processing speed of bodies and answers. It converts their size into time that is charged to the key.
+   */
   bytesPerMs: 100_000,
   /** When a key is charged for an answer, each array, object and field in it counts as this many extra bytes. */
   partBytes: 25,
@@ -121,7 +135,9 @@ export const KEY_TIME = {
   windowBytes: 256 * 1024,
   taskBytes: 256,
 } as const;
-/** The quota of schedules for a key with prefixes. A second, lower quota applies to cron patterns with a seconds field. */
+/**
+ * The quota of schedules for a key with prefixes. A second, lower quota applies to cron patterns with a seconds field.
+ */
 export const KEY_SCHEDULES = { all: 100, bySecond: 5 } as const;
 /** The maximum number of ids in one `cancelTasks`. */
 export const CANCEL_TASKS = 100;

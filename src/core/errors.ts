@@ -1,6 +1,6 @@
 /**
- * All error codes, each with its title. Both are stable. The `detail` and the `issues` of an error vary from call to call.
- * `http/errors/status-codes.ts` maps each code to its HTTP status.
+ * All error codes, each with its title. Both are stable. The `detail` and the `issues` of an error vary from call to
+ * call. `http/errors/status-codes.ts` maps each code to its HTTP status.
  */
 export const ERROR_CODES = {
   'invalid-input': 'The input breaks a rule.',

@@ -2,8 +2,8 @@
  * A fair line is a queue in which tenants take turns (Q10). In a FIFO queue, a thousand items of one tenant would delay
  * all others.
  *
- * Items wait in a tree that follows the prefixes of their topics. The branches of each node take turns. So `shop/` gets as
- * many turns as `crawl/`, however many items wait below `crawl/`.
+ * Items wait in a tree that follows the prefixes of their topics. The branches of each node take turns. So `shop/` gets
+ * as many turns as `crawl/`, however many items wait below `crawl/`.
  */
 import { PREFIX_DEPTH } from './bounds.ts';
 

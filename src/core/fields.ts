@@ -48,7 +48,10 @@ export function hasOnly(value: object, known: ReadonlySet<string>): boolean {
 export const definedFields = <T extends object>(fields: T): { [K in keyof T]?: Exclude<T[K], undefined> } =>
   Object.fromEntries(Object.entries(fields).filter(([, value]) => value !== undefined)) as never;
 
-/** Whether a value is an object literal or an instance of a user's class. Arrays, errors and other built-in types are not. */
+/**
+ * Whether a value is an object literal or an instance of a user's class. Arrays, errors and other built-in types are
+ * not.
+ */
 export const isRecord = (value: unknown): value is Record<string, unknown> =>
   typeof value === 'object' && Object.prototype.toString.call(value) === '[object Object]';
 

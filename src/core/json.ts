@@ -11,8 +11,8 @@ export class JsonText {
 }
 
 /**
- * Returns the JSON text of a value. Throws if JSON would lose data: `JSON.stringify` writes NaN as null and a Map as {}, and
- * drops functions. A field with the value `undefined` counts as absent.
+ * Returns the JSON text of a value. Throws if JSON would lose data: `JSON.stringify` writes NaN as null and a Map as
+ * {}, and drops functions. A field with the value `undefined` counts as absent.
  *
  * @param path the JSON pointer of the value in the input, for errors
  * @throws QueueError `invalid-input`
@@ -54,7 +54,10 @@ const inside = (name: string | number, { path, ...rest }: Fault): Fault => ({
   ...rest,
 });
 
-/** Types that JSON loses, by their `Object.prototype.toString` tag. Unlike `instanceof`, the tag works across Jest's realms. */
+/**
+ * Types that JSON loses, by their `Object.prototype.toString` tag. Unlike `instanceof`, the tag works across Jest's
+ * realms.
+ */
 const LOST: Readonly<Record<string, Fault>> = {
   '[object Map]': fault('a Map', 'Object.fromEntries(map)'),
   '[object Set]': fault('a Set', '[...set]'),
@@ -141,8 +144,8 @@ const PARSED_BYTES = { container: 64, item: 24, integerKey: 320 };
 const INTEGER_KEY = /"(?:\d|\\u003\d){1,10}"\s*:/g;
 
 /**
- * Estimates how much more memory a value takes after parsing than as text. `[{},{},…]` grows 20 times, so a budget that counts
- * only the text does not bound the heap (Q10). The estimate also counts brackets and commas inside strings.
+ * Estimates how much more memory a value takes after parsing than as text. `[{},{},…]` grows 20 times, so a budget that
+ * counts only the text does not bound the heap (Q10). The estimate also counts brackets and commas inside strings.
  */
 export function parsingBytes(value: Payload | null): number {
   if (typeof value !== 'string') return 0;

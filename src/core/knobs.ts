@@ -1,6 +1,6 @@
 /**
- * A knob is an internal threshold: the size of a page, a batch or a step, or the period of a job. Knobs affect speed and
- * memory, never a promise. Users cannot set them.
+ * A knob is an internal threshold: the size of a page, a batch or a step, or the period of a job. Knobs affect speed
+ * and memory, never a promise. Users cannot set them.
  *
  * The simulator picks small values for each seed, as FoundationDB's does. So a simulation with 20 rows reaches code
  * that normally needs 10,000. Read a knob where you use it, and never copy it into a constant.

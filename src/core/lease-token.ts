@@ -5,13 +5,19 @@ interface Place {
   readonly id: number;
 }
 
-/** A lease token holds the id of the lease and the position of the task. So a settlement needs no index to find the task. */
+/**
+ * A lease token holds the id of the lease and the position of the task. So a settlement needs no index to find the
+ * task.
+ */
 export interface LeaseToken {
   readonly leaseId: string;
   readonly place: Place;
 }
 
-/** The length of a lease id's random part: 128 bits in base64url. The id of the caller's API key follows, if there is one. */
+/**
+ * The length of a lease id's random part: 128 bits in base64url. The id of the caller's API key follows, if there is
+ * one.
+ */
 const RANDOM_LENGTH = 22;
 
 /** The id of the API key that has taken a lease. Null: the caller had no key. */

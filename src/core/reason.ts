@@ -9,11 +9,15 @@ import { fnv1a } from './message-keys.ts';
  */
 const NAMES =
   /\b[a-z][a-z0-9+]{0,15}:\/\/\S+|(?<![\w.+-])[\w.+-]{1,64}@[\w.-]+|(?<![\w.-])(?:[a-z0-9-]{1,63}\.){1,8}[a-z]{2,24}(?::\d+)?(?![\w(])|"[^"]{1,200}"|(?<!\w)'(?![45]\d\d [A-Z])[^']{1,200}'(?!\w)/g;
-/** Matches numbers, addresses and ids. Group 1 captures an HTTP or SMTP status code, but no duration such as `451 ms`. */
+/**
+ * Matches numbers, addresses and ids. Group 1 captures an HTTP or SMTP status code, but no duration such as `451 ms`.
+ */
 const NUMBERS = /(\b[45]\d\d\b(?!\.\d| ?m?s\b))|\b[0-9a-f]{8}[0-9a-f-]*\b|\d+(?:[.:]\d+)*/gi;
 /** Matches the codes of HTTP and SMTP that failures usually have. */
 const COMMON_STATUS = /^(?:40[0-589]|41[035]|42[129]|45[0-2]|50[0-4]|55[0-4])/;
-/** Matches the text before an id, as in `order 404`, `#404`, `id=404` or `/orders/404`, or before an amount of money. */
+/**
+ * Matches the text before an id, as in `order 404`, `#404`, `id=404` or `/orders/404`, or before an amount of money.
+ */
 const BEFORE_ID = /(?:[a-z] |[#/$€£¥-]|id\W{1,4})$/i;
 /** Matches the rest of a phone number or of a street address, as in `(415) 555-0100` or `404 Main Street`. */
 const REST_OF_ADDRESS =
@@ -21,7 +25,9 @@ const REST_OF_ADDRESS =
 /** Matches the words that announce a status code, as in `HTTP 404`, `status=503` or `responded with a 404`. */
 const BEFORE_STATUS =
   /(?:http(?:\/\S+)?|smtp|api|status|code|error|response|\bgot|\bwith|answered|failed|received|refused|rejected|replied|responded|returned|sent|gave|threw)(?: is| was| of| an?)?[ :=(]+$/i;
-/** Matches what follows a status code: its phrase, as in `502 Bad Gateway`, or the details of SMTP, as in `550 5.1.1`. */
+/**
+ * Matches what follows a status code: its phrase, as in `502 Bad Gateway`, or the details of SMTP, as in `550 5.1.1`.
+ */
 const AFTER_STATUS =
   /^(?: (?:Bad|Conflict|Forbidden|Gateway|Gone|Internal|Method|Not|Pay(?:load|ment)|Precondition|Request|Service|Too|Un[a-z]{6,})\b|[ -][45]\.\d)/;
 /** The number of characters around a number that decide whether it is a status code. */
@@ -38,7 +44,10 @@ function isStatus(text: string, at: number): boolean {
   return isAnnounced || (COMMON_STATUS.test(text.slice(at, at + 3)) && !BEFORE_ID.test(before));
 }
 
-/** Masks the parts of a failure reason that differ between tasks: `550 mailbox 7 is full` becomes `550 mailbox … is full`. */
+/**
+ * Masks the parts of a failure reason that differ between tasks: `550 mailbox 7 is full` becomes `550 mailbox … is
+ * full`.
+ */
 function maskedText(reason: string): string {
   const text = reason.replace(NAMES, '…');
   return text.replace(NUMBERS, (_, status: string | undefined, at: number) =>
@@ -91,7 +100,10 @@ const wordsOf = (parts: readonly (string | undefined)[]): string =>
 
 const JAVASCRIPT_FRAME = /^ +at (?:[^(]* \(|async )?(.+):(\d+):(\d+)\)?(?: \{)?$/;
 const PYTHON_FRAME = /^ +File "([^"]+)", line (\d+)/;
-/** A file and a line as other languages write them: `Mail.java:12`, `/app/mail.go:12`, `Mail.cs:line 12`, `mail.php(12)`. */
+/**
+ * A file and a line as other languages write them: `Mail.java:12`, `/app/mail.go:12`, `Mail.cs:line 12`,
+ * `mail.php(12)`.
+ */
 const OTHER_FRAME =
   /(?<![^\s(])([^\s(]{1,200}\.(?:java|kt|scala|groovy|clj|go|rb|cs|fs|php|rs|exs?|erl|swift|dart|c|cc|cpp))(?::line |:|\()(\d+)/;
 const LIBRARY = /^node:|^<(?:frozen |string>)|node_modules|(?:site|dist)-packages|[\\/]lib[\\/]python\d/;

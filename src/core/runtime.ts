@@ -1,8 +1,13 @@
 /** A runtime gives code its timers, its clocks and its randomness. The simulator passes in its own. */
 export interface Runtime {
-  /** Milliseconds since an arbitrary moment. Clock corrections do not affect it. It stands still while the machine is suspended. */
+  /**
+   * Milliseconds since an arbitrary moment. Clock corrections do not affect it. It stands still while the machine is
+   * suspended.
+   */
   monotonic(): number;
-  /** The machine's clock, in milliseconds since 1970. It may be wrong or jump, but it counts the time of a suspension. */
+  /**
+   * The machine's clock, in milliseconds since 1970. It may be wrong or jump, but it counts the time of a suspension.
+   */
   wall(): number;
   /** A number from 0 up to 1, for jitter. */
   random(): number;

@@ -57,7 +57,10 @@ export interface ScheduleState {
   readonly updatedAt: number;
   /** All firings up to this time were enqueued or skipped. */
   readonly firedUpTo: number;
-  /** The next firing after `firedUpTo`, computed when the row was stored. Null: the schedule is paused, or never fires again. */
+  /**
+   * The next firing after `firedUpTo`, computed when the row was stored. Null: the schedule is paused, or never fires
+   * again.
+   */
   readonly nextAt: number | null;
   /** The scheduled time of the last enqueued firing. */
   readonly lastFiredFor: number | null;

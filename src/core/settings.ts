@@ -1,6 +1,6 @@
 /**
- * The table of topic settings. The type, the defaults, the validation, the HTTP schema, the CLI, the dashboard's form and
- * the documentation derive from it. The build copies each `about` into the type declarations, so editors show it.
+ * The table of topic settings. The type, the defaults, the validation, the HTTP schema, the CLI, the dashboard's form
+ * and the documentation derive from it. The build copies each `about` into the type declarations, so editors show it.
  */
 import { LEASE_MS, MAX_ATTEMPTS, RUN_MS, TIERS } from './bounds.ts';
 
@@ -11,7 +11,10 @@ export interface RateSettings {
   readonly burst: number;
 }
 
-/** Maps each type of setting to its TypeScript type. A `duration` is in milliseconds, a `time` in milliseconds since 1970. */
+/**
+ * Maps each type of setting to its TypeScript type. A `duration` is in milliseconds, a `time` in milliseconds since
+ * 1970.
+ */
 interface Values {
   count: number;
   duration: number;
@@ -38,7 +41,9 @@ export type Setting =
 const HOUR_MS = 3_600_000;
 const DAY_MS = 24 * HOUR_MS;
 const LONGEST_MS = 3650 * DAY_MS;
-/** The bounds of retention settings. Below the minimum, a task could be deleted before a retrying caller asks for it. */
+/**
+ * The bounds of retention settings. Below the minimum, a task could be deleted before a retrying caller asks for it.
+ */
 const RETENTION_MS = { min: 300_000, max: LONGEST_MS };
 
 /** The bounds of the fields of a `rate`. */

@@ -1,4 +1,7 @@
-/** A short id is a name for a task that people can read and say, such as `K7Q2-9XMD`. It is a 40-bit hash of the task's uid. */
+/**
+ * A short id is a name for a task that people can read and say, such as `K7Q2-9XMD`. It is a 40-bit hash of the task's
+ * uid.
+ */
 
 /** Crockford's base 32, which omits letters that look like digits. */
 const DIGITS = '0123456789ABCDEFGHJKMNPQRSTVWXYZ';

@@ -3,11 +3,13 @@
 /** The maximum displayed length of a name, in characters. */
 export const SHOWN_NAME = 128;
 
-// Matches characters that must be escaped: control characters can command a terminal, and invisible ones can disguise a name.
-// Variation selectors are exempt, because they only choose the style of an emoji.
+// Matches characters that must be escaped: control characters can command a terminal, and invisible ones can disguise a
+// name. Variation selectors are exempt, because they only choose the style of an emoji.
 const UNSAFE = /(?![\ufe0e\ufe0f])[\p{Cc}\p{Cf}\p{Cs}\p{Zl}\p{Zp}\p{Co}\p{Cn}\p{Default_Ignorable_Code_Point}]/u;
 const MARK = /\p{M}/u;
-/** The maximum number of combining marks on one character. Real languages need three; more could cover the lines above. */
+/**
+ * The maximum number of combining marks on one character. Real languages need three; more could cover the lines above.
+ */
 const MARKS = 3;
 
 const escaped = (char: string): string => `\\u{${char.codePointAt(0)!.toString(16)}}`;

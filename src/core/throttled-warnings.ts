@@ -4,8 +4,8 @@ export const QUIET_MS = 10_000;
 export type Warn = (fields: object, message: string) => void;
 
 /**
- * Makes a function that logs each distinct message at most once in QUIET_MS. The field `more` counts the suppressed lines. The
- * function remembers every message, so put variable details into fields.
+ * Makes a function that logs each distinct message at most once in QUIET_MS. The field `more` counts the suppressed
+ * lines. The function remembers every message, so put variable details into fields.
  * @param monotonic a clock that never goes back, in milliseconds
  */
 export function throttledWarnings(log: { warn: Warn }, monotonic: () => number): Warn {

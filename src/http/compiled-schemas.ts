@@ -1,6 +1,6 @@
 /**
- * Compiles the schemas of routes into validators and serializers, each distinct schema once in a process. Compiling takes most
- * of a server's start-up time, and many routes have equal schemas.
+ * Compiles the schemas of routes into validators and serializers, each distinct schema once in a process. Compiling
+ * takes most of a server's start-up time, and many routes have equal schemas.
  *
  * Compiling happens before the server listens, so that the key scheduler charges that time to no caller's key. Only
  * the validators that list all errors are compiled on first use.

@@ -28,8 +28,8 @@ const ANY_BODY: readonly ErrorCode[] = ['body-too-large', 'unsupported-media-typ
 const LOGO_STYLE = '.logo_small_svg__cls-2{fill:#fff}.logo_small_svg__cls-3{fill:#85ea2d}';
 
 /**
- * The content security policy of /docs. The package's default has `upgrade-insecure-requests`, which breaks the page on a
- * plain HTTP address other than loopback.
+ * The content security policy of /docs. The package's default has `upgrade-insecure-requests`, which breaks the page on
+ * a plain HTTP address other than loopback.
  */
 const DOCS_CSP = `default-src 'self'; base-uri 'self'; frame-ancestors 'self'; img-src 'self' data:; object-src 'none'; script-src-attr 'none'; style-src 'self' 'sha256-${createHash('sha256').update(LOGO_STYLE).digest('base64')}'`;
 
@@ -73,8 +73,8 @@ export async function describeApi(app: App, needsKeys: boolean, basePath: string
     refResolver: {
       buildLocalReference: (json, _baseUri, _fragment, at) => (typeof json.$id === 'string' ? json.$id : `def-${at}`),
     },
-    // Error answers are added only to the document. The error handler writes them, so the server need not compile a serializer
-    // for each status of each route.
+    // Error answers are added only to the document. The error handler writes them, so the server need not compile a
+    // serializer for each status of each route.
     transform: ({ schema, url, route }) => {
       if (!schema || schema.hide) return { schema: schema ?? {}, url };
       if (route.config?.docs?.optionalBody) optionalBodies.add(schema.operationId);

@@ -93,14 +93,14 @@ export interface HttpServer {
   /** Starts listening, and returns the server's URL. If `port` is 0, the system chooses a free port. */
   listen(host: string, port: number): Promise<string>;
   /**
-   * Changes the certificates for new connections. Open connections stay. This cannot change whether clients must present a
-   * certificate.
+   * Changes the certificates for new connections. Open connections stay. This cannot change whether clients must
+   * present a certificate.
    * @throws Node's error if a certificate or key is invalid; the old ones then stay in use
    */
   renewTls(tls: ServerTls): void;
   /**
-   * Stops the server: refuses new calls, ends long polls, waits for running calls, and closes all connections. It does not stop
-   * the queue. Calling it again returns the same promise.
+   * Stops the server: refuses new calls, ends long polls, waits for running calls, and closes all connections. It does
+   * not stop the queue. Calling it again returns the same promise.
    * @param graceMs how long to wait for running calls, in milliseconds. Default: 3,000
    */
   stop(graceMs?: number): Promise<void>;

@@ -28,8 +28,8 @@ export interface OnceOptions {
 }
 
 /**
- * How long `once` keeps results. This must exceed the retention of dead letters (two weeks by default), because a redrive runs a
- * task again.
+ * How long `once` keeps results. This must exceed the retention of dead letters (two weeks by default), because a
+ * redrive runs a task again.
  */
 const KEEP_MS = 30 * 86_400_000;
 const PRUNE_INTERVAL_MS = 600_000;
@@ -71,8 +71,8 @@ export class Outbox<T, W = unknown> {
   }
 
   /**
-   * Enqueues published tasks until the signal is aborted. Any number of processes can run this. One of them does the work, and
-   * if it dies, another one takes over within seconds.
+   * Enqueues published tasks until the signal is aborted. Any number of processes can run this. One of them does the
+   * work, and if it dies, another one takes over within seconds.
    *
    * @param queue a `Client`, the address of a server, or a queue that was opened in this process
    */
@@ -89,12 +89,13 @@ export class Outbox<T, W = unknown> {
   }
 
   /**
-   * Wraps a handler so that its effects happen exactly once. The handler gets a transaction, in which the outbox also stores the
-   * task's result. If the worker dies before its ack and the task is redelivered, the wrapper returns the stored result without
-   * running the handler. The transaction refuses all calls after the handler has ended.
+   * Wraps a handler so that its effects happen exactly once. The handler gets a transaction, in which the outbox also
+   * stores the task's result. If the worker dies before its ack and the task is redelivered, the wrapper returns the
+   * stored result without running the handler. The transaction refuses all calls after the handler has ended.
    *
-   * The transaction is rolled back if the handler calls `fail`, `release` or `snooze`, or if the task's signal is aborted.
-   * `success` and `saveProgress` throw. A second `once` handler throws if another has already completed the task.
+   * The transaction is rolled back if the handler calls `fail`, `release` or `snooze`, or if the task's signal is
+   * aborted. `success` and `saveProgress` throw. A second `once` handler throws if another has already completed the
+   * task.
    *
    *     await client.subscriber('orders/*').run(outbox.once(async (task, transaction) => { … }));
    */

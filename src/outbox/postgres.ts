@@ -13,7 +13,8 @@ const PREPARE_MS = 60_000;
 const PARSEABLE = String.raw`regexp_replace(task, '(\\\\|\\ud[89ab]..\\ud[c-f]..)|\\u(?:0000|d[89a-f]..)', '\1', 'gi')`;
 
 /**
- * The schema. Outbox rows are short-lived, so autovacuum runs after a fixed number of dead rows, not a fraction of the table.
+ * The schema. Outbox rows are short-lived, so autovacuum runs after a fixed number of dead rows, not a fraction of the
+ * table.
  */
 const TABLES = /* sql */ `
   CREATE TABLE IF NOT EXISTS ebbmark_outbox (
@@ -111,7 +112,10 @@ class PostgresOutbox<C extends PostgresClient> implements OutboxDatabase<C, Prom
     await this.#query(SQL.markRejected, id, error.replaceAll('\0', '\ufffd'));
   }
 
-  /** Runs `work` unless the task has a result. If another worker runs the same task, the INSERT waits for its transaction. */
+  /**
+   * Runs `work` unless the task has a result. If another worker runs the same task, the INSERT waits for its
+   * transaction.
+   */
   once(task: string, timeoutMs: number, work: (transaction: C) => Promise<string>): Promise<string> {
     return this.#postgres.transaction(timeoutMs, async (client, lend) => {
       const { rowCount } = (await client.query(SQL.begin, [task])) as Result<never>;

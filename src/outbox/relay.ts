@@ -1,9 +1,9 @@
 /**
  * The relay moves tasks from the outbox to the queue.
  *
- * It enqueues the oldest tasks, and then deletes their rows. If it dies in between, the next relay enqueues them again, and the
- * queue recognises them by their message ids. The rows of a transaction become visible together, and relays process rows in
- * order. So each topic gets the tasks of a transaction in order, even after a crash.
+ * It enqueues the oldest tasks, and then deletes their rows. If it dies in between, the next relay enqueues them again,
+ * and the queue recognises them by their message ids. The rows of a transaction become visible together, and relays
+ * process rows in order. So each topic gets the tasks of a transaction in order, even after a crash.
  */
 
 import { randomUUID } from 'node:crypto';

@@ -66,8 +66,8 @@ export interface Sending<T> {
 }
 
 /**
- * Makes a span for tasks that are sent. Tasks without a trace context get the context of this span. If a task has its own context,
- * the span links to it.
+ * Makes a span for tasks that are sent. Tasks without a trace context get the context of this span. If a task has its
+ * own context, the span links to it.
  *
  * @param outcomeOf reads the result from the answer: the id of a single task, or why all were refused
  */

@@ -1,5 +1,6 @@
 /**
- * A handle is the connection that user code gets for one transaction. It refuses all calls after the transaction has ended.
+ * A handle is the connection that user code gets for one transaction. It refuses all calls after the transaction has
+ * ended.
  *
  * User code can outlive its transaction: when one callback of `Promise.all` throws, the others run on. Without a
  * handle, their statements would run outside the transaction, and be committed despite the rollback.
@@ -71,7 +72,10 @@ export function checkStatement(sql: unknown): void {
 
 const LONE_SURROGATE = /\p{Surrogate}/u;
 
-/** Refuses text with half a surrogate pair, also in arrays. UTF-8 cannot hold it, and the drivers would replace it silently. */
+/**
+ * Refuses text with half a surrogate pair, also in arrays. UTF-8 cannot hold it, and the drivers would replace it
+ * silently.
+ */
 export function checkText(value: unknown): void {
   if (Array.isArray(value)) for (const item of value) checkText(item);
   else if (typeof value === 'string' && LONE_SURROGATE.test(value)) {

@@ -1,4 +1,6 @@
-/** Statements and transactions on the user's PostgreSQL database. Each has a time-out, even if the server falls silent. */
+/**
+ * Statements and transactions on the user's PostgreSQL database. Each has a time-out, even if the server falls silent.
+ */
 import { invalid } from '../core/errors.ts';
 import { checkStatement, checkText, intercepted, transactionEnded, within } from './handle.ts';
 

@@ -75,8 +75,9 @@ const ROLLBACK_RETRY_MS = 1;
 
 /**
  * Rolls back the open transaction, and ends its `WriteLock`. Both fail while other code has an open iterator on the
- * connection. Without a retry, the connection would stay read-only, and keep the file locked. A write between the end of
- * the iterator and the retry can still join the transaction, unless the `WriteLock` has made the connection read-only.
+ * connection. Without a retry, the connection would stay read-only, and keep the file locked. A write between the end
+ * of the iterator and the retry can still join the transaction, unless the `WriteLock` has made the connection
+ * read-only.
  */
 function rollBackWhenFree(database: SqliteDatabase): void {
   try {

@@ -1,6 +1,6 @@
 /**
- * The table of operations. The routes, the OpenAPI document, the types of the methods, the routing between servers, the limits
- * of API keys, the HTTP client and the test queue all derive from it. CONTRIBUTING.md shows how to add a row.
+ * The table of operations. The routes, the OpenAPI document, the types of the methods, the routing between servers, the
+ * limits of API keys, the HTTP client and the test queue all derive from it. CONTRIBUTING.md shows how to add a row.
  */
 import type { Infer } from '../schemas/schema.ts';
 import { optionsCheck } from './check-options.ts';

@@ -1,8 +1,10 @@
 /**
- * An operation is one call of the API, such as `cancel`. This file defines the columns of the table of operations (`index.ts`).
+ * An operation is one call of the API, such as `cancel`. This file defines the columns of the table of operations
+ * (`index.ts`).
  *
- * Each operation has a method with the same name and a uniform signature: its `params` in order, then one object with the fields
- * of `query` and `body`. So `DELETE /v1/topics/mail/tasks/7?reason=spam` is `cancel('mail', '7', { reason: 'spam' })`.
+ * Each operation has a method with the same name and a uniform signature: its `params` in order, then one object with
+ * the fields of `query` and `body`. So `DELETE /v1/topics/mail/tasks/7?reason=spam` is `cancel('mail', '7', { reason:
+ * 'spam' })`.
  */
 import { ROLES, type Role } from '../../core/api-key.ts';
 import type { ErrorCode } from '../../core/errors.ts';
@@ -29,7 +31,9 @@ interface Signature {
   readonly output?: Schema;
   /** The error codes specific to this operation, without those that all operations share. */
   readonly errors?: readonly ErrorCode[];
-  /** The name of the option that holds a long poll's wait time in milliseconds. The method then also takes a `signal`. */
+  /**
+   * The name of the option that holds a long poll's wait time in milliseconds. The method then also takes a `signal`.
+   */
   readonly waits?: string;
 }
 
@@ -66,12 +70,14 @@ type Effect =
 /**
  * `route` says which server answers:
  * - `topic`: the owner of the topic in the first parameter.
- * - `topic-or-prefix`: the owner, for a topic. For a prefix, `cluster/prefix-calls.ts` combines the answers of all servers.
+ * - `topic-or-prefix`: the owner, for a topic. For a prefix, `cluster/prefix-calls.ts` combines the answers of all
+ *   servers.
  * - `meta`: the owner of shard 0, which stores the schedules.
  * - `leases`: the owners of the leases in the call (`cluster/watch-leases-at-owners.ts`).
  * - `all`: every server. An entry of `MERGES` in `engine/bindings.ts` merges their answers.
  * - `custom`: every queue implements the method by hand.
- * - `server`: the HTTP server that gets the request, by an entry in `http/routes/handlers.ts`. Queues have no such method.
+ * - `server`: the HTTP server that gets the request, by an entry in `http/routes/handlers.ts`. Queues have no such
+ *   method.
  *
  * `scope` says how an API key with prefixes is confined:
  * - `topic`: outside the prefixes, a write is forbidden, and a read finds no topic.

@@ -6,7 +6,8 @@ type Convert = (value: unknown) => unknown;
 const isObject = (value: unknown): value is Record<string, unknown> => typeof value === 'object' && value !== null;
 
 /**
- * Makes a function that applies `convertItem` to each object with a `JsonOrBytes` field. Malformed values pass unchanged.
+ * Makes a function that applies `convertItem` to each object with a `JsonOrBytes` field. Malformed values pass
+ * unchanged.
  * @param convertItem `toWire` or `fromWire`
  * @returns null if the values of the schema never contain bytes
  */

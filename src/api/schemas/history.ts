@@ -1,4 +1,7 @@
-/** The schemas of the history: rates, backlogs and durations over time. A scope is a topic, or a prefix such as `crawl/*`. */
+/**
+ * The schemas of the history: rates, backlogs and durations over time. A scope is a topic, or a prefix such as
+ * `crawl/*`.
+ */
 import { Count, List, Nullable, OneOf, Optional, Strict, Text, Time } from './schema.ts';
 import { TopicCounts } from './topics.ts';
 

@@ -1,6 +1,7 @@
 /**
- * A schema is a plain JSON Schema object that also carries a TypeScript type. The server validates and serializes with it, and
- * the OpenAPI document and the public types come from it. The builders need no package, so the client can load schemas too.
+ * A schema is a plain JSON Schema object that also carries a TypeScript type. The server validates and serializes with
+ * it, and the OpenAPI document and the public types come from it. The builders need no package, so the client can load
+ * schemas too.
  */
 import { METADATA_BYTES } from '../../core/bounds.ts';
 import { BYTES_FIELDS } from '../../core/wire.ts';

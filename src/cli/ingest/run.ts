@@ -30,7 +30,10 @@ const SIGNALS = ['SIGINT', 'SIGTERM'] as const;
 /** The process exits this long after the pipeline has ended, even if a hanging connection is still open. */
 const EXIT_MS = 2_000;
 
-/** Runs until a signal comes, or until the redrive or backfill has ended. @throws CommandError, QueueError `invalid-input` */
+/**
+ * Runs until a signal comes, or until the redrive or backfill has ended.
+ * @throws CommandError, QueueError `invalid-input`
+ */
 export async function ingest(path: string, flags: IngestFlags, env: Environment): Promise<void> {
   if (flags.redrive && flags.backfill !== undefined) throw usage('Use either --redrive or --backfill.');
   const listing = flags.backfill === undefined ? null : listingOf(flags.backfill);

@@ -1,4 +1,7 @@
-/** Writes records into one table of SQLite or PostgreSQL. Each batch looks up the columns, because the table may be altered. */
+/**
+ * Writes records into one table of SQLite or PostgreSQL. Each batch looks up the columns, because the table may be
+ * altered.
+ */
 import { existsSync } from 'node:fs';
 import type Database from 'better-sqlite3';
 import type { PoolClient } from 'pg';

@@ -48,14 +48,16 @@ declare module 'fastify' {
   interface FastifyRequest {
     caller: Caller;
     /**
-     * The error to send if access is denied. `admitRequests` sends it in the time slice of the caller's key, so a flood of
-     * denials delays no other key.
+     * The error to send if access is denied. `admitRequests` sends it in the time slice of the caller's key, so a flood
+     * of denials delays no other key.
      */
     denial: QueueError | null;
   }
 }
 
-/** If a GET request takes longer than this, the server checks its key again. The key may have been revoked meanwhile. */
+/**
+ * If a GET request takes longer than this, the server checks its key again. The key may have been revoked meanwhile.
+ */
 const LONG_MS = 1_000;
 
 /**
@@ -133,7 +135,8 @@ export function controlAccess(
     const { key } = request.caller;
     done(key === null || accessOf(request) === 'servers' || keys.isValidInCache(key) ? undefined : unauthenticated());
   });
-  // Checks the key again before answering a slow read. Writes are exempt: the caller must learn that its change was made.
+  // Checks the key again before answering a slow read. Writes are exempt: the caller must learn that its change was
+  // made.
   app.addHook('preSerialization', async (request, reply, payload) => {
     const { key, account, since, recheck } = request.caller;
     const isLong = key !== null && performance.now() - since > LONG_MS;
@@ -148,13 +151,18 @@ export const isFromPeer = ({ headers: { authorization } }: FastifyRequest, peers
   authorization?.startsWith('Bearer ') === true &&
   peers.knows(authorization.slice('Bearer '.length));
 
-/** The API key whose call a peer forwards. The peer has checked the key, so this server only charges the call to it (Q10). */
+/**
+ * The API key whose call a peer forwards. The peer has checked the key, so this server only charges the call to it
+ * (Q10).
+ */
 function forwardedKey(request: FastifyRequest, keys: Keyring, peers: PeerAnswers | undefined): KeyRow | null {
   const id = request.headers[PEER_KEY_HEADER];
   return typeof id === 'string' && isFromPeer(request, peers) ? keys.cached(id) : null;
 }
 
-/** Returns the access rule of a request's route. Unknown paths need no key, because the documentation is public anyway. */
+/**
+ * Returns the access rule of a request's route. Unknown paths need no key, because the documentation is public anyway.
+ */
 function accessOf({ is404, routeOptions: { url, config } }: FastifyRequest): Access {
   if (is404 || isDocs(url ?? '')) return config.access ?? 'open';
   if (config.access === undefined) throw new QueueError('forbidden');
@@ -167,7 +175,9 @@ const isDocs = (url: string): boolean => url === '/docs' || url.startsWith('/doc
 /** Returns the bearer token, or ''. The empty token goes through the same check as a wrong key. */
 const bearerOf = (authorization = ''): string => /^Bearer +(\S+) *$/i.exec(authorization)?.[1] ?? '';
 
-/** Makes the error for a missing or invalid key. The text never varies, so an attacker cannot learn which keys exist. */
+/**
+ * Makes the error for a missing or invalid key. The text never varies, so an attacker cannot learn which keys exist.
+ */
 const unauthenticated = (): QueueError =>
   new QueueError(
     'unauthenticated',

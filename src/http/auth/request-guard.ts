@@ -5,8 +5,8 @@ import { QueueError } from '../../core/errors.ts';
 import type { App, RouteContext } from '../app.ts';
 
 /**
- * The values of the Host header that a server accepts beside the loopback names. The check prevents DNS rebinding, in which a
- * web page points its own name to the server's address so that its scripts can call the server.
+ * The values of the Host header that a server accepts beside the loopback names. The check prevents DNS rebinding, in
+ * which a web page points its own name to the server's address so that its scripts can call the server.
  */
 export interface HostRules {
   /** Whether to turn the check off. That is safe if calls need API keys. */
@@ -61,7 +61,10 @@ function acceptsHost({ anyHost = false, anyAddress = false, allowedHosts = [] }:
 
 const isSafe = (method: string): boolean => method === 'GET' || method === 'HEAD' || method === 'OPTIONS';
 
-/** Whether a request is cross-origin. Prefers Sec-Fetch-Site to Origin, because a proxy may have changed the Host header. */
+/**
+ * Whether a request is cross-origin. Prefers Sec-Fetch-Site to Origin, because a proxy may have changed the Host
+ * header.
+ */
 function isCrossOrigin({ 'sec-fetch-site': site, origin, host }: IncomingHttpHeaders): boolean {
   if (site !== undefined) return site !== 'same-origin' && site !== 'none';
   return origin !== undefined && origin.slice(origin.indexOf('://') + 3) !== host;

@@ -1,6 +1,6 @@
 /**
- * A background job that releases the connections, long polls, memory and leases of revoked and expired API keys. It polls,
- * because another server or the CLI can also revoke a key.
+ * A background job that releases the connections, long polls, memory and leases of revoked and expired API keys. It
+ * polls, because another server or the CLI can also revoke a key.
  */
 
 import type { Keyring } from '../../api/keys.ts';
@@ -44,7 +44,8 @@ export class Revocations {
     for (const account of accounts) {
       if (!ended.has(account.key!.id)) continue;
       waits.endAll(account);
-      // Closes the key's connections only in the next sweep, so that the aborted long polls can send their answers first.
+      // Closes the key's connections only in the next sweep, so that the aborted long polls can send their answers
+      // first.
       if (!account.hasEnded) {
         account.hasEnded = true;
         continue;

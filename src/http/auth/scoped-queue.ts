@@ -1,5 +1,6 @@
 /**
- * A scoped queue is the view that an API key with prefixes has of the queue. Topics outside the prefixes appear not to exist:
+ * A scoped queue is the view that an API key with prefixes has of the queue. Topics outside the prefixes appear not to
+ * exist:
  *
  * - A read gets the same answer as for an unknown topic, and lists omit the topic.
  * - A write is refused before the queue reads the topic.

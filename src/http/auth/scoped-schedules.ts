@@ -1,6 +1,6 @@
 /**
- * Confines the operations on schedules to the prefixes of an API key. The key sees a schedule if both its name and its topic
- * begin with a prefix. Without the rule for names, a key could probe which schedule names other tenants use.
+ * Confines the operations on schedules to the prefixes of an API key. The key sees a schedule if both its name and its
+ * topic begin with a prefix. Without the rule for names, a key could probe which schedule names other tenants use.
  */
 import type { FullArgs, Implementations, NamesWith } from '../../api/operations/index.ts';
 import type { QueueMethods, ScheduleInfo, ScheduleInput, SchedulePage, ScheduleSummary } from '../../api/queue.ts';
@@ -59,7 +59,10 @@ export function scopedSchedules(
     return page.length < limit ? { schedules: page } : { schedules: page, after: page.at(-1)!.name };
   }
 
-  /** Enforces the key's quota of schedules. Schedules run without requests, so rate limits cannot bound their cost (Q10). */
+  /**
+   * Enforces the key's quota of schedules. Schedules run without requests, so rate limits cannot bound their cost
+   * (Q10).
+   */
   async function checkQuota(name: string, input: ScheduleInput): Promise<void> {
     const { all, bySecond } = KEY_SCHEDULES;
     const others = (await schedules({ limit: all + 1 })).schedules.filter((other) => other.name !== name);

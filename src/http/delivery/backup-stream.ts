@@ -1,7 +1,9 @@
 import { Readable } from 'node:stream';
 import type { Backup } from '../../api/queue.ts';
 
-/** The minimum number of bytes that a client must download in each EVERY_MS. A slower client would block other backups. */
+/**
+ * The minimum number of bytes that a client must download in each EVERY_MS. A slower client would block other backups.
+ */
 const LEAST_BYTES = 1024 * 1024;
 const EVERY_MS = 30_000;
 

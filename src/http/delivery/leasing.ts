@@ -9,7 +9,9 @@ import type { TopicQueue } from '../auth/scoped-queue.ts';
 
 const SUSPECT_SNOOZE_MS = 1_000;
 
-/** Runs lease calls within the server's task budget. Releases the leased tasks if the answer does not reach the client. */
+/**
+ * Runs lease calls within the server's task budget. Releases the leased tasks if the answer does not reach the client.
+ */
 export class Leasing {
   readonly #waits: RouteContext['waits'];
   readonly #budgets: RouteContext['budgets'];
@@ -40,7 +42,8 @@ export class Leasing {
   }
 
   /**
-   * Leases ready tasks, or long-polls. A long poll reserves no budget, so it releases any leased tasks that exceed the budget.
+   * Leases ready tasks, or long-polls. A long poll reserves no budget, so it releases any leased tasks that exceed the
+   * budget.
    * @throws QueueError `busy` if the budget is full; `unauthenticated` if the key was revoked while the call waited
    */
   async lease(

@@ -1,8 +1,9 @@
 /**
- * Presence is a request that a worker keeps open while it runs. So the server can end the worker's leases soon after it dies.
+ * Presence is a request that a worker keeps open while it runs. So the server can end the worker's leases soon after it
+ * dies.
  *
- * If the connection breaks and the worker does not reconnect to any server in time, the server ends the worker's leases.
- * A stopping server ends no leases, because the worker may still be alive.
+ * If the connection breaks and the worker does not reconnect to any server in time, the server ends the worker's
+ * leases. A stopping server ends no leases, because the worker may still be alive.
  */
 import { once } from 'node:events';
 import type { OutgoingHttpHeaders } from 'node:http';

@@ -68,14 +68,17 @@ const NO_REQUEST = lastAnswer(new QueueError('invalid-input', 'The server cannot
 const TOO_LARGE_HEADERS = lastAnswer(new QueueError('headers-too-large'));
 const LATE = lastAnswer(new QueueError('request-timeout'));
 
-/** Makes the handler for requests that Node's parser refuses, or that time out. Such requests may never reach Fastify. */
+/**
+ * Makes the handler for requests that Node's parser refuses, or that time out. Such requests may never reach Fastify.
+ */
 export function answersClientErrors(budgets: Budgets | null): (error: NodeJS.ErrnoException, socket: Socket) => void {
   return (error, socket) => {
     const isLate = error.code === 'ERR_HTTP_REQUEST_TIMEOUT';
     const isOverflow = error.code === 'HPE_HEADER_OVERFLOW';
     if (isLate) budgets?.countRefusal('slow-request');
     if (isOverflow) budgets?.countRefusal('headers');
-    // Sends no error while an earlier request on the connection is unanswered: the client would match it to that request.
+    // Sends no error while an earlier request on the connection is unanswered: the client would match it to that
+    // request.
     const answering = (socket as Socket & { readonly _httpMessage?: ServerResponse | null })._httpMessage;
     const isItself = isLate && answering?.headersSent === false && !answering.req.complete;
     const isLost = error.code === 'ECONNRESET' || /^ERR_(?:SSL|TLS)_/.test(error.code ?? '');

@@ -1,6 +1,6 @@
 /**
- * A lingering close keeps reading from a connection after its last answer. Closing with unread bytes would send a TCP reset,
- * and the client could lose the answer.
+ * A lingering close keeps reading from a connection after its last answer. Closing with unread bytes would send a TCP
+ * reset, and the client could lose the answer.
  */
 import { type IncomingMessage, type ServerResponse, STATUS_CODES } from 'node:http';
 import type { Socket } from 'node:net';

@@ -51,7 +51,8 @@ export function sendProblem(reply: FastifyReply, error: QueueError): FastifyRepl
   // Removes the `Connection: close` that Fastify sets after an unreadable body, because closing could lose the answer.
   // The server discards the rest of the body instead.
   if (reply.hasHeader('connection')) reply.removeHeader('connection');
-  // Sends bytes, because Fastify would add a charset to the content type of a string. This content type defines no charset.
+  // Sends bytes, because Fastify would add a charset to the content type of a string. This content type defines no
+  // charset.
   const bytes = Buffer.from(JSON.stringify(problem));
   return reply.code(problem.status).headers(problemHeaders(error.code)).send(bytes);
 }
@@ -70,7 +71,9 @@ const FASTIFY_CODES: Readonly<Record<string, readonly [ErrorCode, string?]>> = {
   ],
 };
 
-/** Converts any error to a QueueError. An unexpected one becomes `internal`, without details. The caller must log it. */
+/**
+ * Converts any error to a QueueError. An unexpected one becomes `internal`, without details. The caller must log it.
+ */
 export function toQueueError(error: unknown): QueueError {
   if (error instanceof QueueError && isErrorCode(error.code)) return error;
   const { code, statusCode, message } = (error ?? {}) as { code?: unknown; statusCode?: unknown; message?: unknown };

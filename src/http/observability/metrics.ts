@@ -30,7 +30,10 @@ export interface MetricsOptions {
   readonly logLinesDropped?: (() => number) | undefined;
 }
 
-/** Makes the Prometheus metrics. Each scrape reads the queue's counters. No label names a topic, because there are millions. */
+/**
+ * Makes the Prometheus metrics. Each scrape reads the queue's counters. No label names a topic, because there are
+ * millions.
+ */
 export function metricsOf(
   queue: Pick<Queue, 'status' | 'busiest' | 'measures' | 'readiness'>,
   { processMetrics = false, budgets, logLinesDropped }: MetricsOptions = {},

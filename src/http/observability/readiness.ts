@@ -13,7 +13,9 @@ export class ReadinessCheck {
   readonly #log: QueueLogger | null;
   readonly #timer = setInterval(() => void this.check(), EVERY_MS).unref();
   #pending: Promise<Readiness> | null = null;
-  /** The last logged reasons for not being ready. Digits are removed, so that a changed number causes no new log line. */
+  /**
+   * The last logged reasons for not being ready. Digits are removed, so that a changed number causes no new log line.
+   */
   #logged = '';
   #isStopped = false;
 

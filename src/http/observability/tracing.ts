@@ -5,8 +5,8 @@ import { setError, tracer } from '../../telemetry/spans.ts';
 import type { App } from '../app.ts';
 
 /**
- * Makes an OpenTelemetry span for each call under /v1/, in the trace of the request's headers. If an instrumentation of Node's
- * http module has already made a span, this makes none. Call this before adding routes.
+ * Makes an OpenTelemetry span for each call under /v1/, in the trace of the request's headers. If an instrumentation of
+ * Node's http module has already made a span, this makes none. Call this before adding routes.
  */
 export function traceRequests(app: App): void {
   const spans = new WeakMap<FastifyRequest, Span>();

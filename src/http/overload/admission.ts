@@ -29,7 +29,9 @@ interface AdmissionContext {
 const URGENT_BYTES = 64 * 1024;
 /** Parsing a body may take this much memory without a reservation. So a full budget still admits normal settlements. */
 const FREE_PARSING_BYTES = 64 * 1024;
-/** How often the strings of a body are in the heap at once: in its text, parsed, and as the JSON text of each payload. */
+/**
+ * How often the strings of a body are in the heap at once: in its text, parsed, and as the JSON text of each payload.
+ */
 const STRING_COPIES = 3;
 /** The extra memory to reserve for each JSON field. In the worst case, V8 makes a hidden class for each one. */
 const FIELD_BYTES = 100;
@@ -242,10 +244,10 @@ export class Admission {
   }
 
   /**
-   * Runs the handler. The request keeps its reservations meanwhile, even after a disconnect. Otherwise a reconnecting client
-   * could start any number of handlers.
-   * @throws QueueError `busy` if the key's unsent answers fill its share of memory, or too many of its calls are abandoned.
-   * This check precedes any write
+   * Runs the handler. The request keeps its reservations meanwhile, even after a disconnect. Otherwise a reconnecting
+   * client could start any number of handlers.
+   * @throws QueueError `busy` if the key's unsent answers fill its share of memory, or too many of its calls are
+   * abandoned. This check precedes any write
    */
   work(handler: () => unknown): unknown {
     if (this.#budget !== 'service') this.#checkShare('rest', 0, this.#ownRest);

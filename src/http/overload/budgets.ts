@@ -1,13 +1,13 @@
 /**
- * A budget limits the connections, memory or tasks that the server holds at once. The server refuses a request over a budget
- * early, so that admitted requests stay fast.
+ * A budget limits the connections, memory or tasks that the server holds at once. The server refuses a request over a
+ * budget early, so that admitted requests stay fast.
  *
  * New work always leaves capacity for finishing old work:
  *
  * - Published payloads use at most three quarters of the memory.
  * - Answers use at most three quarters of the rest. Otherwise clients that do not read could block settlements.
- * - Enqueues use at most a quarter of the task budget, and almost none while lease calls lack capacity. Otherwise, under
- *   overload, tasks would pile up faster than workers can lease them.
+ * - Enqueues use at most a quarter of the task budget, and almost none while lease calls lack capacity. Otherwise,
+ *   under overload, tasks would pile up faster than workers can lease them.
  */
 import { QueueError } from '../../core/errors.ts';
 import { REFUSAL_REASONS, type RefusalReason } from '../../core/refusals.ts';
@@ -146,8 +146,8 @@ export class Budgets {
   }
 
   /**
-   * Whether a key may reserve `amount` more of a budget. A key with no other reservation may exceed its share. Otherwise a large
-   * request could never run.
+   * Whether a key may reserve `amount` more of a budget. A key with no other reservation may exceed its share.
+   * Otherwise a large request could never run.
    * @param own how much the request has reserved already
    */
   fitsShare(account: Account, what: 'input' | 'rest' | 'enqueued' | 'tasks', amount: number, own: number): boolean {
@@ -282,8 +282,8 @@ export class Budgets {
 
   /** Reserves capacity for tasks to lease. @returns how many tasks fit */
   reserveLeases(tasks: number): number {
-    // Each concurrent call reserves only a fraction of the free capacity. Most calls ask for more tasks than are ready, so full
-    // reservations would starve the next call.
+    // Each concurrent call reserves only a fraction of the free capacity. Most calls ask for more tasks than are ready,
+    // so full reservations would starve the next call.
     const some = this.#reserved === 0 ? tasks : Math.min(tasks, Math.ceil(this.roomForLeases(tasks * PARTS) / PARTS));
     const room = this.roomForLeases(some);
     this.#reserved += room;

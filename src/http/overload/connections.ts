@@ -1,8 +1,8 @@
 /**
  * Limits the number of connections. A connection counts for the API key of its latest request.
  *
- * A connection over the limit is a *guest*: the server reads its first request, so that health checks work on a full server.
- * A guest with a valid key evicts the oldest connection without a key. Other guests get `busy`, and are closed.
+ * A connection over the limit is a *guest*: the server reads its first request, so that health checks work on a full
+ * server. A guest with a valid key evicts the oldest connection without a key. Other guests get `busy`, and are closed.
  *
  * A peer's connection no longer counts against the limit once the peer has shown its secret. The peer has already
  * charged the forwarded calls to their keys. If its connections counted, one key could fill this server through a peer,
@@ -140,7 +140,9 @@ export class Connections {
     }, GUEST_MS);
   }
 
-  /** Sends an error, and closes the connection. Until it is closed, it counts as a guest instead of against the limit. */
+  /**
+   * Sends an error, and closes the connection. Until it is closed, it counts as a guest instead of against the limit.
+   */
   #refuse(connection: Connection, refusal: QueueError, request: IncomingMessage): void {
     this.#release(connection);
     this.#addGuest(connection);
@@ -177,7 +179,9 @@ export class Connections {
   }
 }
 
-/** Returns how long to delay a refusal. The delay grows with the body size, because the server must discard the body. */
+/**
+ * Returns how long to delay a refusal. The delay grows with the body size, because the server must discard the body.
+ */
 function refusalDelayOf({ headers }: IncomingMessage): number {
   const { refusalDelayMs, bytesPerMs, restFactor, longestRestMs } = KEY_TIME;
   return refusalDelayMs + Math.min((Number(headers['content-length'] ?? 0) / bytesPerMs) * restFactor, longestRestMs);

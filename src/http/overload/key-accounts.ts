@@ -1,6 +1,6 @@
 /**
- * An account records how much of each budget one API key holds. A key may hold only a share of the capacity that other keys
- * leave. So no key fills a budget, and another key always finds capacity (Q10).
+ * An account records how much of each budget one API key holds. A key may hold only a share of the capacity that other
+ * keys leave. So no key fills a budget, and another key always finds capacity (Q10).
  */
 import type { ApiKey } from '../../core/api-key.ts';
 import { KEY_SHARE } from '../../core/bounds.ts';
@@ -22,8 +22,8 @@ type Amounts = Record<Holding, number>;
 const noAmounts = (): Amounts => ({ connections: 0, input: 0, rest: 0, enqueued: 0, tasks: 0, absences: 0 });
 
 /**
- * The number of calls of each kind that one key runs at once. Their answers can be large, and no budget counts them before
- * they are sent.
+ * The number of calls of each kind that one key runs at once. Their answers can be large, and no budget counts them
+ * before they are sent.
  * - `wide`: queries across topics.
  * - `bulk`: purges, redrives and discards.
  * - `other`: other calls, such as cancels and reads of a task. This applies only to a key with prefixes.
@@ -49,7 +49,10 @@ export class Account {
   };
   /** The abort controllers of the key's waiting lease calls. The key scheduler aborts them when it pauses the key. */
   readonly leasePolls = new Set<AbortController>();
-  /** The estimated size of the key's enqueues and settlements that wait for their commit, for each lane of the scheduler. */
+  /**
+   * The estimated size of the key's enqueues and settlements that wait for their commit, for each lane of the
+   * scheduler.
+   */
   readonly uncommittedBytes = { urgent: 0, normal: 0 };
   readonly #own = noAmounts();
   readonly #all: Amounts;

@@ -134,8 +134,8 @@ export class KeyScheduler {
   }
 
   /**
-   * Charges a key for the time to process a body or an answer. The time is estimated from the size, because this work happens
-   * outside the key's measured time slices.
+   * Charges a key for the time to process a body or an answer. The time is estimated from the size, because this work
+   * happens outside the key's measured time slices.
    * @param charged the part of `bytes` that was charged earlier
    */
   chargeBytes(account: Account, bytes: number, charged = 0): void {
@@ -229,8 +229,8 @@ export class KeyScheduler {
   }
 
   /**
-   * Whether another tenant has called within `ACTIVE_MS`. Two keys belong to different tenants if both are restricted to
-   * prefixes, and they have no topic in common.
+   * Whether another tenant has called within `ACTIVE_MS`. Two keys belong to different tenants if both are restricted
+   * to prefixes, and they have no topic in common.
    */
   #isOtherTenantActive({ key }: Account, now: number): boolean {
     const own = key?.prefixes ?? null;

@@ -1,20 +1,25 @@
 /**
- * Pipelining: a client sends further requests on a connection before it has the answer to the first. Node parses all of them
- * at once and keeps them in memory, so the server closes a connection with too many.
+ * Pipelining: a client sends further requests on a connection before it has the answer to the first. Node parses all of
+ * them at once and keeps them in memory, so the server closes a connection with too many.
  */
 import type { IncomingMessage, Server, ServerResponse } from 'node:http';
 import type { Socket } from 'node:net';
 import type { Budgets } from './budgets.ts';
 import type { LongPolls } from './long-polls.ts';
 
-/** The maximum number of unanswered requests on one connection. Node parses them all at once, bypassing the key scheduler. */
+/**
+ * The maximum number of unanswered requests on one connection. Node parses them all at once, bypassing the key
+ * scheduler.
+ */
 const MAX_UNANSWERED = 16;
 /** Once the server holds `total` pipelined requests, the limit for each connection drops to `unanswered`. */
 const CROWDED = { total: 1_024, unanswered: 2 };
 /** This result of Node's `parser.onIncoming` makes the parser ignore the rest of its buffer. */
 const STOP_PARSING = 2;
 
-/** Closes connections with too many pipelined requests. Uses Node's events, because Fastify's hooks miss malformed URLs. */
+/**
+ * Closes connections with too many pipelined requests. Uses Node's events, because Fastify's hooks miss malformed URLs.
+ */
 export function limitPipelining(server: Server, budgets: Budgets | null, waits: LongPolls): void {
   const unanswered = new WeakMap<Socket, number>();
   let pipelined = 0;
@@ -44,8 +49,8 @@ export function limitPipelining(server: Server, budgets: Budgets | null, waits: 
 }
 
 /**
- * Stops Node's HTTP parser through a private API. Node otherwise parses the buffered bytes of a destroyed socket: up to 3,400
- * requests in 64 KiB. With 1,200 connections, those requests exhausted a heap of 256 MB.
+ * Stops Node's HTTP parser through a private API. Node otherwise parses the buffered bytes of a destroyed socket: up to
+ * 3,400 requests in 64 KiB. With 1,200 connections, those requests exhausted a heap of 256 MB.
  */
 function stopParser(socket: Socket): void {
   const { parser } = socket as Socket & { readonly parser?: { onIncoming: () => number } | null };

@@ -12,7 +12,9 @@ import type { Budgets } from './budgets.ts';
 
 /** The maximum number of headers in a request. Normal clients send far fewer. */
 const MAX_HEADERS = 100;
-/** The body limit is this many times larger for peers. Forwarding serializes a body again, and `1e20` becomes 21 digits. */
+/**
+ * The body limit is this many times larger for peers. Forwarding serializes a body again, and `1e20` becomes 21 digits.
+ */
 const PEER_GROWTH = 5;
 /** The peer methods with large bodies or long waits, which use the budget `forward`. `ready` waits for tasks. */
 const LARGE_OR_LONG: ReadonlySet<string> = new Set([
@@ -104,7 +106,8 @@ export function admitRequests(app: App, context: RouteContext, maxBodyBytes: num
     const bytes = isWhole ? Buffer.byteLength(payload) : 0;
     answers.begins(reply.raw, isWhole ? bytes : Number(reply.getHeader('content-length') ?? 0));
     waits.whenOver(reply.raw, () => answers.ended(reply.raw));
-    // No closure in this hook may use `payload`. The closure above would then keep it alive, even after a refusal (Q10).
+    // No closure in this hook may use `payload`. The closure above would then keep it alive, even after a refusal
+    // (Q10).
     if (payload instanceof Readable) destroyWhenOver(waits, reply, payload);
     // `admission` is undefined if the request failed before the `onRequest` hook above.
     const isLarge = admission?.isOutOfProportion(bytes);
@@ -145,7 +148,10 @@ function budgetOf(request: FastifyRequest): Budget | undefined {
 const peerMethodOf = ({ routeOptions, params }: FastifyRequest): string | null =>
   routeOptions.config.access === 'servers' ? (params as { readonly method: string }).method : null;
 
-/** Whether the server may replace an answer with `busy`. That is safe for reads, and for leases, whose tasks it releases. */
+/**
+ * Whether the server may replace an answer with `busy`. That is safe for reads, and for leases, whose tasks it
+ * releases.
+ */
 const isRefusable = (request: FastifyRequest, { statusCode }: FastifyReply): boolean => {
   const budget = budgetOf(request);
   const isRead =

@@ -19,7 +19,9 @@ export function halfOfMemory(machineBytes = totalmem(), containerBytes = process
   return Math.floor(Math.min(machineBytes, containerBytes || machineBytes) / 2);
 }
 
-/** The upper bound of the memory budget: half of the RAM, and at most half of the heap. The engine needs the other half. */
+/**
+ * The upper bound of the memory budget: half of the RAM, and at most half of the heap. The engine needs the other half.
+ */
 const maxMemory = (): number => Math.min(halfOfMemory(), Math.floor(getHeapStatistics().heap_size_limit / 2));
 
 /** The given limits, or their defaults. The memory is never more than half of the machine's, or half of the heap. */

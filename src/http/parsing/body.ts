@@ -1,6 +1,6 @@
 /**
- * Reads JSON bodies: bounded, decompressed, and strict. A payload must be stored exactly as the caller sent it, so a body
- * that JSON.parse would change is refused.
+ * Reads JSON bodies: bounded, decompressed, and strict. A payload must be stored exactly as the caller sent it, so a
+ * body that JSON.parse would change is refused.
  */
 import { isUtf8 } from 'node:buffer';
 import type { Readable } from 'node:stream';
@@ -116,7 +116,9 @@ function readBytes({ raw, admission }: FastifyRequest, done: (error: Error | nul
   collect({ raw, admission }, decompressor === null ? raw : raw.pipe(decompressor), admit, done);
 }
 
-/** Buffers a body from `source`. Calls `admit` with the size so far after each chunk; `admit` throws to refuse the body. */
+/**
+ * Buffers a body from `source`. Calls `admit` with the size so far after each chunk; `admit` throws to refuse the body.
+ */
 function collect(
   { raw, admission }: Pick<FastifyRequest, 'raw' | 'admission'>,
   source: Readable,

@@ -4,7 +4,10 @@
  */
 import { keepsDigits } from '../../core/json-numbers.ts';
 
-/** The maximum nesting depth of a body. Deeper values could overflow the stack of JSON.stringify and other recursive code. */
+/**
+ * The maximum nesting depth of a body. Deeper values could overflow the stack of JSON.stringify and other recursive
+ * code.
+ */
 export const MAX_DEPTH = 128;
 /**
  * The maximum total of arrays, objects and fields in a body. JSON.parse blocks the event loop for up to 2.6 µs for
@@ -13,7 +16,9 @@ export const MAX_DEPTH = 128;
 export const MAX_PARTS = 150_000;
 /** The maximum number of items in all arrays and objects of a body. Any JSON of up to 1 MiB stays below this limit. */
 export const MAX_ITEMS = 600_000;
-/** The maximum size of a field's name. V8 hashes a longer name by its length alone, so many of them take quadratic time. */
+/**
+ * The maximum size of a field's name. V8 hashes a longer name by its length alone, so many of them take quadratic time.
+ */
 export const MAX_NAME_BYTES = 16_383;
 
 /** How many bytes of a body `numberFault` scans before it yields, so that other calls can run. */
@@ -22,7 +27,9 @@ export const STEP_BYTES = 256 * 1024;
 /** Within this many bytes, a plain loop finds the closing quote of a string faster than `indexOf`. */
 const SHORT = 64;
 
-/** Returns the index of the closing quote of the string at `from`, or the length of the text if the quote is missing. */
+/**
+ * Returns the index of the closing quote of the string at `from`, or the length of the text if the quote is missing.
+ */
 function endOfString(bytes: Uint8Array, from: number): number {
   const near = Math.min(bytes.length, from + SHORT);
   let i = from + 1;

@@ -24,11 +24,11 @@ const PART_NAMES: Readonly<Record<string, string>> = {
 };
 
 /**
- * Compiles the API's schemas into validators. They refuse unknown fields, and do not change the input. Only integers and booleans
- * in a query are converted, because a query is text.
+ * Compiles the API's schemas into validators. They refuse unknown fields, and do not change the input. Only integers
+ * and booleans in a query are converted, because a query is text.
  *
- * Each schema has two validators. The first stops at the first error, because all errors of a large body could take more memory
- * than the body. The second lists all errors, and runs only on small input.
+ * Each schema has two validators. The first stops at the first error, because all errors of a large body could take
+ * more memory than the body. The second lists all errors, and runs only on small input.
  */
 export function validatorCompiler(named: readonly Schema[]): FastifySchemaCompiler<Schema> {
   const first = newAjv(named, false);

@@ -1,6 +1,7 @@
 /**
- * The hand-written handlers. An operation needs one if the HTTP server answers it without the queue, or adds something to the
- * queue's method: a budget, a header, or an HTTP-only field. Handlers get validated arguments, with bytes already decoded.
+ * The hand-written handlers. An operation needs one if the HTTP server answers it without the queue, or adds something
+ * to the queue's method: a budget, a header, or an HTTP-only field. Handlers get validated arguments, with bytes
+ * already decoded.
  */
 import type { FastifyReply, FastifyRequest } from 'fastify';
 import type { Keyring } from '../../api/keys.ts';

@@ -1,4 +1,7 @@
-/** Registers a route for each row of the table of operations. By default, a route calls the queue's method of the same name. */
+/**
+ * Registers a route for each row of the table of operations. By default, a route calls the queue's method of the same
+ * name.
+ */
 import type { FastifyReply, FastifyRequest } from 'fastify';
 import { HTTP_OPERATIONS, invoke, OPERATIONS, type QueueOperation } from '../../api/operations/index.ts';
 import { isBulk, isLongPoll, type Operation, takesOptions } from '../../api/operations/operation.ts';
