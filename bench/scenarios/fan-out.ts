@@ -25,6 +25,7 @@ export async function fanOut(stores: Stores, options: BenchOptions): Promise<rea
     // Runs for one `peerPollMs`, so the count includes one renewal of each long poll between servers.
     const tasks = options.quick ? 10 : Math.ceil(KNOBS.peerPollMs / PACE_MS);
     const calls = await countCalls(servers, tasks);
+    if (calls === 0) throw new Error('fan-out: the metrics show no call between servers');
     const target = atMost(3);
     return [valueRow('fan-out', `calls between ${SERVERS} servers`, calls / tasks, 'for a task', target)];
   } finally {

@@ -23,9 +23,11 @@ const LEASES: Readonly<Record<string, (call: number) => LeaseRequest>> = {
   'by three overlapping prefixes': (call) => ({ topics: [['crawl/*', 'crawl/w*', 'crawl/www.*'][call % 3]!] }),
 };
 
-/** Times the start of a server, its first lease call, and the `kill -9` that ends it. */
-const startMs = (store: string): Promise<number> =>
-  timed(() => withServer(store, ({ queue }) => queue.lease({ max: 100 })));
+/** Times the start of a server, up to the answer of its first lease call. Then ends the server with `kill -9`. */
+function startMs(store: string): Promise<number> {
+  const startedAt = performance.now();
+  return withServer(store, ({ queue }) => queue.lease({ max: 100 }).then(() => performance.now() - startedAt));
+}
 
 /**
  * Returns the server's processor time in microseconds for one turn: the lease and ack of one topic's task. A first run
