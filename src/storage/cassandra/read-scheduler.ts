@@ -42,13 +42,12 @@ export class ReadScheduler {
     const room = rows > FEW_ROWS ? this.#rows.reserve(name, rows) : null;
     if (room !== null) await room;
     const releaseRows = rows > FEW_ROWS ? this.#releaseLater(rows) : null;
-    const turn = this.#slots.reserve(name, 1);
-    if (turn !== null) await turn;
     try {
-      if (monotonic() - queuedAt <= MAX_WAIT_MS) return await read();
-      throw new StoreUnavailableError(`a read has waited for more than ${MAX_WAIT_MS} ms behind other reads`);
+      return await this.#slots.run(name, () => {
+        if (monotonic() - queuedAt <= MAX_WAIT_MS) return read();
+        throw new StoreUnavailableError(`a read has waited for more than ${MAX_WAIT_MS} ms behind other reads`);
+      });
     } finally {
-      this.#slots.release(1);
       releaseRows?.();
     }
   }
