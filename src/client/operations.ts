@@ -100,6 +100,7 @@ export class Operations {
     // The caller's signal also ends the retries, and the wait for a connection. An embedded read needs neither.
     const { signal } = (args[params.length] ?? {}) as { readonly signal?: unknown };
     const endsEarly = signal instanceof AbortSignal && (writes || this.#isRemote);
+    if (!writes && !endsEarly) return this.#call(name, args, this.#closing);
     const { controller, unlink } = abortedBy(this.#closing, endsEarly ? signal : undefined);
     const call = this.#call(name, args, controller.signal).finally(unlink);
     if (!writes) return call;
