@@ -15,6 +15,7 @@ import { ALL_TIERS, ANSWER_BYTES, TIERS } from '../core/bounds.ts';
 import { QueueError } from '../core/errors.ts';
 import { heapBytesOf, type Payload, parsingBytes } from '../core/json.ts';
 import { KNOBS } from '../core/knobs.ts';
+import { isPrefetchOnly } from '../core/quota.ts';
 import { PEER_TIMEOUT_MS } from './peer-client.ts';
 import { type Selection, Selections, type Watch, type WatchedPeer } from './ready-task-watch.ts';
 
@@ -334,8 +335,6 @@ function noneUnlessBusy(error: unknown): readonly number[] {
 
 const fills = (counts: readonly number[], { max = 1 }: LeaseRequest): boolean =>
   counts.reduce((sum, count) => sum + count, 0) >= max;
-
-const isPrefetchOnly = ({ ahead = 0, max = 1 }: LeaseRequest): boolean => ahead >= max;
 
 const rotationOf = ({ selection, tier }: Round): string => `${selection}${tier ?? ''}`;
 

@@ -41,3 +41,7 @@ export const roomInShare = ({ limit, share }: { limit: number; share: number }, 
  * first: if `max` drops from 10 to 7, an `ahead` of 4 becomes 1.
  */
 export const aheadWithin = (room: number, max: number, ahead: number): number => Math.max(0, ahead - (max - room));
+
+/** Whether a lease call asks only for tasks that the worker will keep in its buffer. */
+export const isPrefetchOnly = ({ ahead = 0, max = 1 }: { readonly ahead?: number; readonly max?: number }): boolean =>
+  ahead >= max;

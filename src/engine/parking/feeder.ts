@@ -16,6 +16,7 @@ import { QueueError } from '../../core/errors.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { fnv1a, shardOf } from '../../core/message-keys.ts';
 import { tierBits } from '../../core/priority.ts';
+import { isPrefetchOnly } from '../../core/quota.ts';
 import { pause } from '../../core/runtime.ts';
 import type { Waiter } from '../scheduling/lease-waiters.ts';
 import { allowsPrefetch, type Selection } from '../scheduling/ready-topics.ts';
@@ -125,7 +126,7 @@ export class Feeder {
     if (feeds.length === 0) return named.length === 0 ? ready : [...ready, ...named].sort(byLastLease).slice(0, count);
     const inLine = this.#frontOfLines(feeds, selection, count);
     // Calls that only prefetch count separately. If they alternated with the others, those would always get one order.
-    const kind = selection.ahead >= selection.max ? 'ahead' : '';
+    const kind = isPrefetchOnly(selection) ? 'ahead' : '';
     const name = [kind, ...feeds.map((feed) => feed.name), ...(selection.names ?? [])].join('\n');
     // The counter for a new list of topic names starts at a hash. If it started at 0, a worker that names different
     // topics in each call would always get the parked topics first.

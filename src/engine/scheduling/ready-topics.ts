@@ -13,6 +13,7 @@ import type { CheckedLease } from '../../api/validate.ts';
 import { hasLimits } from '../../core/allowance.ts';
 import { TIERS } from '../../core/bounds.ts';
 import { KNOBS } from '../../core/knobs.ts';
+import { isPrefetchOnly } from '../../core/quota.ts';
 import type { TopicSettings } from '../../core/settings.ts';
 import type { Log, Topic } from '../state/topic.ts';
 import type { UndoLog } from '../state/undo-log.ts';
@@ -122,9 +123,10 @@ export class ReadyTopics {
     }
   }
 
-  #search({ names, prefixes, tiers, max, ahead }: Selection, count: number): readonly Topic[] {
+  #search(selection: Selection, count: number): readonly Topic[] {
+    const { names, prefixes, tiers } = selection;
     const search = new RankSearch<Topic>();
-    const treeCount = ahead >= max ? TIERS : 2 * TIERS;
+    const treeCount = isPrefetchOnly(selection) ? TIERS : 2 * TIERS;
     let selected = 0;
     for (let index = 0; index < treeCount; index++) {
       if (tiers !== null && !tiers.has(index % TIERS)) continue;
