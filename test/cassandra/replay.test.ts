@@ -15,7 +15,7 @@ const TASKS = Array.from({ length: 300 }, (_, index) => task(`t${index}`, 0));
 
 /** A keyspace whose shards belong to a dead server. Only its three records have the tasks. */
 async function afterCrash() {
-  setKnobs({ unwrittenBytes: MAX_WRITES * WRITE_BYTES, journalPageRecords: 1 });
+  setKnobs({ unwrittenBytes: MAX_WRITES * WRITE_BYTES });
   const { keyspace, store } = await memoryKeyspace();
   const journal = await Journal.open(keyspace, Date.now);
   await store.shardTable.give(store.shardTable.release([0, 1]), journal.name);

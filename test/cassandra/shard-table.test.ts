@@ -81,8 +81,8 @@ test('a failover fetches only the records that the tables may lack', async () =>
     await store.commit([{ table: 'prefix', before: null, after: { ...PREFIX, slot } }], []);
   }
   const read = vi.spyOn(keyspace.database, 'read');
-  const { slots } = await readJournal(keyspace, store.shardTable.name);
-  expect(await readRecords(keyspace, store.shardTable.name, [...slots])).toMatchObject([{ cells: { slot: 3 } }]);
+  const { heads } = await readJournal(keyspace, store.shardTable.name);
+  expect(await readRecords(keyspace, store.shardTable.name, [...heads])).toMatchObject([{ cells: { slot: 3 } }]);
   expect(read.mock.settledResults.flatMap(({ value }) => value).filter(({ record }) => record)).toHaveLength(1);
 });
 
@@ -123,5 +123,5 @@ test('a slow clean-up keeps the journal of a server that has taken a shard meanw
   };
   keyspace.clock.now = () => Date.now() + 1_000;
   await store.shardTable.cleanUp();
-  expect((await readJournal(keyspace, other.shardTable.name)).slots).toHaveLength(1);
+  expect((await readJournal(keyspace, other.shardTable.name)).heads).toHaveLength(1);
 });

@@ -113,7 +113,7 @@ export class Journal {
       { revision: time, open: true, number: Math.min(needed, this.count) },
       { revision: this.#revision, open: true },
     );
-    const cells = { server: this.name, slot, id, number: this.count, record };
+    const cells = { server: this.name, slot, id, number: this.count, bytes: Buffer.byteLength(record ?? ''), record };
     const mutations = record === null ? [header] : [header, { kind: 'put', table: JOURNAL, cells } as const];
     const wasApplied = () => (record === null ? this.#hasRevision(time) : this.#hasRecord(slot, id));
     const sentAt = this.#connection.runtime.wall();
@@ -239,35 +239,53 @@ export async function readLastRevision({ database }: Connection, name: string): 
   return Number(header?.revision ?? 0);
 }
 
-/** Reads the last revision of a closed journal, and the slots of the records that the tables may lack. */
+/** The place and the size of a record in a journal. */
+export interface RecordHead {
+  readonly slot: number;
+  readonly bytes: number;
+}
+
+/** Reads the last revision of a closed journal, and the heads of the records that the tables may lack. */
 export async function readJournal(
   { database }: Connection,
   name: string,
-): Promise<{ readonly revision: number; readonly slots: readonly number[] }> {
+): Promise<{ readonly revision: number; readonly heads: readonly RecordHead[] }> {
   const rows = await database.read({
     table: JOURNAL,
     key: { server: name },
-    columns: ['slot', 'number', 'revision'],
+    columns: ['slot', 'number', 'bytes', 'revision'],
     pageRows: KNOBS.journalPageRecords,
   });
   const header = rows.find(({ slot }) => slot === HEADER);
   const needed = Number(header?.number ?? 0);
-  const records = rows.filter(({ slot, number }) => slot !== HEADER && Number(number) >= needed);
-  return { revision: Number(header?.revision ?? 0), slots: records.map(({ slot }) => slot as number) };
+  const heads = rows
+    .filter(({ slot, number }) => slot !== HEADER && Number(number) >= needed)
+    .map(({ slot, bytes }) => ({ slot: slot as number, bytes: bytes as number }));
+  return { revision: Number(header?.revision ?? 0), heads };
 }
 
 /** How many bytes of records a failover reads at a time. A whole journal can take hundreds of megabytes (Q10). */
 export const replayPartBytes = (): number => KNOBS.unwrittenBytes / 4;
 
-/** Reads about `replayPartBytes` of records from a closed journal, and removes their slots from `unread`. */
-export async function readRecords({ database }: Connection, name: string, unread: number[]): Promise<readonly Write[]> {
+/**
+ * Reads the first records of `unread` from a closed journal, and removes them from that list. It reads as many as fit
+ * into `replayPartBytes`, and at least one.
+ */
+export async function readRecords(
+  { database }: Connection,
+  name: string,
+  unread: RecordHead[],
+): Promise<readonly Write[]> {
+  const slots: number[] = [];
+  for (let bytes = 0; unread.length > 0; slots.push(unread.shift()!.slot)) {
+    bytes += unread[0]!.bytes;
+    if (bytes > replayPartBytes() && slots.length > 0) break;
+  }
   const records: (readonly Write[])[] = [];
-  for (let bytes = 0; unread.length > 0 && bytes < replayPartBytes(); ) {
-    const key = { server: name, slot: unread.splice(0, KNOBS.journalPageRecords) };
-    for (const { record } of await database.read({ table: JOURNAL, key, columns: ['record'] })) {
-      bytes += (record as string).length;
+  while (slots.length > 0) {
+    const key = { server: name, slot: slots.splice(0, KNOBS.journalPageRecords) };
+    for (const { record } of await database.read({ table: JOURNAL, key, columns: ['record'] }))
       records.push(fromRecord(record as string));
-    }
   }
   return records.flat();
 }

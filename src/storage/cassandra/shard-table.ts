@@ -22,6 +22,7 @@ import { writeIf } from './conditional.ts';
 import {
   closeJournal,
   type Journal,
+  type RecordHead,
   readAvailableRevisions,
   readJournal,
   readLastRevision,
@@ -159,10 +160,10 @@ export class ShardTable {
     await this.#commit();
     if (owner !== null) {
       await closeJournal(this.#keyspace, owner);
-      const { revision, slots } = await readJournal(this.#keyspace, owner);
+      const { revision, heads } = await readJournal(this.#keyspace, owner);
       this.#journal.advancePast(revision);
-      if (slots.length > 0) shards = await this.#fenceHandOvers(shards, revision);
-      shards = await this.#replay(shards, slots, waitMs);
+      if (heads.length > 0) shards = await this.#fenceHandOvers(shards, revision);
+      shards = await this.#replay(shards, heads, waitMs);
       if (shards.length === 0) return [];
     }
     await prepare?.();
@@ -200,9 +201,9 @@ export class ShardTable {
    * @returns the shards whose writes all succeeded within `waitMs`
    * @throws the error of a read or a write, if no shard is replayed
    */
-  async #replay(shards: readonly Shard[], slots: readonly number[], waitMs?: number): Promise<readonly Shard[]> {
+  async #replay(shards: readonly Shard[], heads: readonly RecordHead[], waitMs?: number): Promise<readonly Shard[]> {
     const unstarted = shards.filter(({ shard, since }) => this.#replays.get(shard)?.since !== since);
-    const started = this.#startReplays(unstarted, slots);
+    const started = this.#startReplays(unstarted, heads);
     for (const [index, { shard, since }] of unstarted.entries())
       this.#replays.set(shard, { since, done: started.then((replays) => replays[index]) });
     const replays = shards.map(async ({ shard }) => {
@@ -224,7 +225,7 @@ export class ShardTable {
    * fill that memory.
    * @returns a promise for each shard's replay, as soon as all records are read
    */
-  async #startReplays(shards: readonly Shard[], slots: readonly number[]): Promise<readonly Promise<void>[]> {
+  async #startReplays(shards: readonly Shard[], heads: readonly RecordHead[]): Promise<readonly Promise<void>[]> {
     const memory = new FairSemaphore(replayPartBytes());
     const replays = shards.map(() => Promise.resolve());
     const failed = new Set<number>();
@@ -236,7 +237,7 @@ export class ShardTable {
       replays[index] = replays[index]!.then(() => this.#writer.writeAll(writes));
       void replays[index].catch(() => failed.add(index)).then(() => memory.release(bytes));
     };
-    for (const unread = [...slots]; unread.length > 0; ) {
+    for (const unread = [...heads]; unread.length > 0; ) {
       await memory.reserve('', 0);
       if (failed.size === shards.length) break;
       const all = await readRecords(this.#keyspace, shards[0]!.owner!, unread);

@@ -130,6 +130,7 @@ export const JOURNAL: WideTable = {
     ['open', 'boolean', 'Header: a failover sets it to false, which fences the server.'],
     ['id', 'text', 'Record: a random id. It tells whether a write that timed out was applied.'],
     ['number', 'bigint', 'Record: its sequence number. Header: the oldest record that the tables need.'],
+    ['bytes', 'int', 'Record: the size of the column record. A failover uses it to bound its reads.'],
     ['record', 'text', 'Record: the changed rows, as JSON.'],
   ],
   partition: ['server'],

@@ -42,7 +42,7 @@ describe.skipIf(database === null)('the tables behind the journal', () => {
   it('are not written again from records that they already have', async () => {
     const { keyspace, store, written } = await joined();
     const { name } = store.shardTable;
-    const replayed = async () => readRecords(keyspace, name, [...(await readJournal(keyspace, name)).slots]);
+    const replayed = async () => readRecords(keyspace, name, [...(await readJournal(keyspace, name)).heads]);
     await store.commit([put('message', null, message('mold'))], []);
     await written();
     await store.commit([put('message', null, message('mnew'))], []);
