@@ -214,12 +214,12 @@ CREATE TABLE IF NOT EXISTS ebbmark.scanner (
 
 -- The prefix walker's progress. It makes the index entries below a prefix follow the prefix's settings.
 CREATE TABLE IF NOT EXISTS ebbmark.prefix_walk (
-  prefix text,                         -- As in the table prefix.
+  slot bigint,                         -- As in the table prefix. The next prefix in that slot reuses the row.
   shard bigint,                        -- The owner of each shard walks its topics.
   version bigint,                      -- 1 for a new row. Each change adds 1.
   revision bigint,                     -- The prefix.revision that the walk applies.
   next_topic text,                     -- The walk goes on at this name. Null: it is finished.
-  PRIMARY KEY ((prefix), shard)
+  PRIMARY KEY ((slot), shard)
 ) WITH comment = 'Leveled compaction: rows are overwritten and read by key. Grace of ten days: a cleared value must not come back before a repair.'
   AND compaction = {'class': 'LeveledCompactionStrategy'}
   AND gc_grace_seconds = 864000;
@@ -372,6 +372,7 @@ CREATE TABLE IF NOT EXISTS ebbmark.journal (
   open boolean,                        -- Header: a failover sets it to false, which fences the server.
   id text,                             -- Record: a random id. It tells whether a write that timed out was applied.
   number bigint,                       -- Record: its sequence number. Header: the oldest record that the tables need.
+  bytes int,                           -- Record: the size of the column record. A failover uses it to bound its reads.
   record text,                         -- Record: the changed rows, as JSON.
   PRIMARY KEY ((server), slot)
 ) WITH comment = 'Leveled compaction: the same 64 rows are overwritten. Grace of ten days: a deleted journal must not come back as an open one.'

@@ -193,12 +193,12 @@ CREATE TABLE prefix_count (
 
 -- The prefix walker's progress. It makes the index entries below a prefix follow the prefix's settings.
 CREATE TABLE prefix_walk (
-  prefix TEXT NOT NULL,                -- As in the table prefix.
+  slot INTEGER NOT NULL,               -- As in the table prefix. The next prefix in that slot reuses the row.
   shard INTEGER NOT NULL,              -- The owner of each shard walks its topics.
   version INTEGER NOT NULL,            -- 1 for a new row. Each change adds 1.
   revision INTEGER NOT NULL,           -- The prefix.revision that the walk applies.
   next_topic TEXT,                     -- The walk goes on at this name. Null: it is finished.
-  PRIMARY KEY (prefix, shard)
+  PRIMARY KEY (slot, shard)
 ) STRICT, WITHOUT ROWID;
 
 -- The feeder's place in the active index, for recent selections of topics. A restart goes on from there.

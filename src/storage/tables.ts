@@ -194,10 +194,10 @@ const DEFINITIONS = {
   },
   prefixWalk: {
     about: "The prefix walker's progress. It makes the index entries below a prefix follow the prefix's settings.",
-    key: ['prefix', 'shard'],
+    key: ['slot', 'shard'],
     within: 0,
     columns: {
-      prefix: ['text', 'As in the table prefix.'],
+      slot: ['integer', 'As in the table prefix. The next prefix in that slot reuses the row.'],
       shard: ['integer', 'The owner of each shard walks its topics.'],
       version: VERSION,
       revision: ['integer', 'The prefix.revision that the walk applies.'],

@@ -66,6 +66,11 @@ test('Q10: a tenant can configure any number of prefixes in turn, also across re
     await server.pass(KNOBS.emptyPrefixMs);
   }
   expect(await prefixesIn(server.store)).toEqual(['']);
+  const walks = await server.store.read(
+    'prefixWalk',
+    [1, 2].map((slot) => ({ slot, shard: 0 })),
+  );
+  expect(walks).toMatchObject([{ nextTopic: null }, null]);
 });
 
 test('a prefix keeps its slot if it has new settings, or has freed message ids', async () => {
@@ -124,13 +129,13 @@ test('a refresh finds a change that has the same version as one that was rolled 
     rows: changes.map(({ after }) => after as PrefixRow),
     last: null,
   });
-  await queue.refreshPrefixes(silentLogger);
+  await queue.prepareForShards(silentLogger);
   refusal.reject(new StoreUnavailableError('no quorum'));
   await expect(configuring).rejects.toMatchObject({ code: 'store-unavailable' });
 
   // Another server makes the change.
   server.tables.apply(changes);
-  await queue.refreshPrefixes(silentLogger);
+  await queue.prepareForShards(silentLogger);
   await queue.enqueue(TOPIC, { payload: 1 });
   expect((await queue.topic(TOPIC)).settings.weight).toBe(3);
 });

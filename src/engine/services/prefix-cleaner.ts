@@ -23,7 +23,9 @@ export async function cleanPrefix(engine: Engine, prefix: string): Promise<void>
 }
 
 /** Whether the prefix walker has finished in all shards. Until then, a restart needs the row to resume the walk. */
-async function isWalked({ store, state }: Engine, { prefix, revision }: PrefixRow): Promise<boolean> {
-  const walks = revision === 0 ? [] : await store.read('prefixWalk', state.prefixes.in(prefix));
+async function isWalked({ store }: Engine, { slot, revision }: PrefixRow): Promise<boolean> {
+  if (revision === 0) return true;
+  const keys = Array.from({ length: store.shards }, (_, shard) => ({ slot, shard }));
+  const walks = await store.read('prefixWalk', keys);
   return walks.every((walk) => walk?.revision === revision && walk.nextTopic === null);
 }

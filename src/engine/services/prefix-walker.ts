@@ -18,11 +18,13 @@ import { withTopics } from '../parking/with-topics.ts';
  */
 export async function walkPrefix(engine: Engine, prefix: string): Promise<boolean> {
   const { state, indexEntries, commits } = engine;
-  const [begin, revision, { handovers }] = [prefix.slice(0, -1), state.prefixes.revisionOf(prefix), state.residents];
-  const keysOf = (shards: Iterable<number>) => Array.from(shards, (shard) => ({ prefix, shard }));
+  const row = state.prefixes.rowOf(prefix);
+  if (row === null || row.revision === 0) return false;
+  const [begin, { slot, revision }, { handovers }] = [prefix.slice(0, -1), row, state.residents];
+  const keysOf = (shards: Iterable<number>) => Array.from(shards, (shard) => ({ slot, shard }));
   const placeOf = (key: KeyOf<'prefixWalk'>): string | null => {
     const walk = state.get('prefixWalk', key);
-    return (walk?.revision ?? 0) !== revision ? begin : (walk?.nextTopic ?? null);
+    return walk?.revision === revision ? walk.nextTopic : begin;
   };
   const unfinished = await engine.execute(
     () => {

@@ -11,7 +11,7 @@
  *     prefix        0              | slot
  *     prefix_count  prefix         | shard
  *     scanner       0              | shard
- *     prefix_walk   prefix         | shard
+ *     prefix_walk   slot           | shard
  *     round         shard          | slot
  *     history       span           | slot
  *     schedule      0              | name
@@ -58,7 +58,7 @@ const LAYOUT: { readonly [T in Exclude<Table, 'content'>]: Layout } = {
   prefix: { name: 'prefix', partition: ['shard'], within: [], order: ['slot'] },
   prefixCount: { name: 'prefix_count', partition: ['prefix'], within: [], order: ['shard'] },
   scanner: { name: 'scanner', partition: ['part'], within: [], order: ['shard'] },
-  prefixWalk: { name: 'prefix_walk', partition: ['prefix'], within: [], order: ['shard'] },
+  prefixWalk: { name: 'prefix_walk', partition: ['slot'], within: [], order: ['shard'] },
   round: { name: 'round', partition: ['shard'], within: [], order: ['slot'] },
   history: { name: 'history', partition: ['span'], within: [], order: ['slot'] },
   schedule: { name: 'schedule', partition: ['shard'], within: [], order: ['name'] },
