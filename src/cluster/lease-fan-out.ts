@@ -38,6 +38,8 @@ export interface LeaseHere {
   /** Leases from this server's engine. `interrupt` ends the wait early. */
   lease(request: LeaseRequest, interrupt?: AbortSignal): Promise<readonly LeasedTask[]>;
   ready(request: LeaseRequest): Promise<readonly number[]>;
+  /** See `EngineQueue.listAsWaiting`. */
+  listAsWaiting(request: LeaseRequest): () => void;
   /** Releases leases at their owners, in the background. */
   release(leaseIds: readonly string[]): void;
 }
@@ -307,6 +309,7 @@ export class LeaseFanOut {
     cancels.push(whenOver(this.#env, null, signal, wake));
     try {
       if (isHere) return await this.#here.lease(request, ending.signal);
+      cancels.push(this.#here.listAsWaiting(request));
       await new Promise<void>((resolve) => cancels.push(whenOver(this.#env, request.waitMs!, ending.signal, resolve)));
       return [];
     } finally {

@@ -147,7 +147,7 @@ export class Membership {
     });
     const members = new ShardManager({
       ...{ store, env: this.env, peers: this.peers, log: this.#log },
-      prepare: () => queue.refreshPrefixes(this.#log),
+      prepare: () => queue.prepareForShards(this.#log),
       enter: (shards) => queue.loadShards(shards),
       leave: (release) => queue.releaseShards(release),
       heartbeat: (idleMs) => queue.heartbeat(idleMs),

@@ -42,6 +42,7 @@ export class ClusterQueue extends RoutedQueue implements Queue {
     const here: LeaseHere = {
       lease: (request, interrupt) => router.unlessMoved(() => self.joined.queue.leaseUntil(request, interrupt)),
       ready: (request) => self.joined.queue.ready(request),
+      listAsWaiting: (request) => self.joined.queue.listAsWaiting(request),
       release: (leaseIds) => void this.releaseUndelivered(leaseIds),
     };
     const leasing: LeaseFanOut = new LeaseFanOut(self.env, here, ({ key, topics }) =>

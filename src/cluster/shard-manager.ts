@@ -65,6 +65,8 @@ export class ShardManager {
   readonly #services: Readonly<Record<string, Service>>;
   readonly #jobs: Readonly<Record<'join' | 'withdraw' | 'accept' | 'rebalance', TriggeredJob>>;
   #view: View = { servers: [], unreadable: new Set(), shards: [] };
+  /** The servers, live or dead, that the last poll has shown to the failure detector. */
+  #observed: readonly Server[] = [];
   /** Each owner's term (the highest row version of its shards in `#view`), by the owner's name. */
   readonly #terms = new Map<string | null, number>();
   #address: string | null = null;
@@ -298,8 +300,8 @@ export class ShardManager {
     const [owners, moves] = [this.#liveOwners, this.#mover.moves];
     const view = await store.shardTable.view();
     // A server whose journal is unreadable keeps its last known revision, as if it had sent no heartbeat.
-    const silent = this.servers.filter(({ name }) => view.unreadable.has(name));
-    const hasRecovered = await this.detector.observe([...view.servers, ...silent]);
+    this.#observed = [...view.servers, ...this.#observed.filter(({ name }) => view.unreadable.has(name))];
+    const hasRecovered = await this.detector.observe(this.#observed);
     if (this.#isStopped) return;
     this.#view = view;
     const stuck = view.shards.length - this.#availableShards.length;
@@ -322,8 +324,8 @@ export class ShardManager {
   async #join(): Promise<void> {
     const { store, prepare } = this.#context;
     if (this.#address === null || (this.#state === 'withdrawn' && this.#awaitsFirstJoin)) return;
-    // Rejoins only if `prepare` can read the prefix settings. Without them, this server could not accept any shard.
-    if (this.#state === 'withdrawn' && this.#announcedPeers.length > 0) await prepare();
+    // Joins only if `prepare` succeeds. Otherwise peers would give working shards to a server that cannot serve them.
+    if (this.#state !== 'joining' && this.#announcedPeers.length > 0) await prepare();
     if (this.#state !== 'joining') await this.#greet(this.#address);
     if (this.#isStopped) return;
     this.#state = 'joining';

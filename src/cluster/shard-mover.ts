@@ -21,7 +21,7 @@ export interface ShardMoverContext {
   readonly store: CassandraStore;
   readonly env: Pick<Environment, 'timer' | 'random'>;
   readonly log: QueueLogger;
-  /** Makes the engine read the settings of prefixes. It runs after a shard's former owner has stopped serving it. */
+  /** Runs `EngineQueue.prepareForShards`, after a shard's former owner has stopped serving it. */
   prepare(): Promise<void>;
   /** Makes the engine load the counts and first timers of these shards, and begin to serve them. */
   enter(shards: readonly number[]): Promise<void>;

@@ -16,6 +16,7 @@
 import type { Environment, ScannerOptions } from '../api/environment.ts';
 import { Measures } from '../api/measures.ts';
 import type { Queue } from '../api/queue.ts';
+import type { CheckedLease } from '../api/validate.ts';
 import { MAX_PAYLOAD_BYTES } from '../core/bounds.ts';
 import { QueueError } from '../core/errors.ts';
 import { KNOBS } from '../core/knobs.ts';
@@ -135,6 +136,8 @@ export class Engine {
   readonly memory: MemoryBudget;
   readonly purges = new RunningPurges();
   readonly leases = new LeaseIndex();
+  /** The lease calls that wait at this server only for tasks of its peers. The list of workers shows them. */
+  readonly waitingForPeers = new Set<CheckedLease>();
   /** The number of lease calls that wait for rows of each topic (`lease-read-ahead.ts`). */
   readonly leaseMisses = new Map<string, { count: number }>();
   readonly pendingReports = new PendingReports((leaseId) => this.env.isExtensionLate?.(leaseId) ?? false);

@@ -163,9 +163,14 @@ export class EngineQueue extends QueueBase implements Queue {
     await this.#run(() => forgetBelow(this.#engine, prefix));
   }
 
-  /** Reads the settings of prefixes that have changed in the store. Call it before this server takes a shard. */
-  refreshPrefixes(log: QueueLogger): Promise<void> {
-    return this.#run(() => refreshPrefixes(this.#engine, log));
+  /**
+   * Reads the settings of prefixes that have changed in the store. Call it before this server takes a shard.
+   * @throws also if the counts of `*` are unreadable, because no shard can be loaded without them
+   */
+  async prepareForShards(log: QueueLogger): Promise<void> {
+    const { store, state } = this.#engine;
+    const readCounts = () => store.read('prefixCount', state.prefixes.in('*'));
+    await this.#run(() => Promise.all([refreshPrefixes(this.#engine, log), readCounts()]));
   }
 
   /**
@@ -234,6 +239,13 @@ export class EngineQueue extends QueueBase implements Queue {
       if (tasks.length === 0 && this.#engine.scheduler.waiters.isStopped) throw new QueueError('shutting-down');
       return decodeGrants(this.#engine, tasks);
     }).catch(rethrowWithTopic);
+  }
+
+  /** Shows a call that waits only at peers in the list of workers. @returns a function that removes it again */
+  listAsWaiting(request: LeaseRequest): () => void {
+    const checked = checkLease(request);
+    this.#engine.waitingForPeers.add(checked);
+    return () => this.#engine.waitingForPeers.delete(checked);
   }
 
   settle: Queue['settle'] = (request) =>

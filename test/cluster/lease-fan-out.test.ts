@@ -40,6 +40,7 @@ async function twoServers(arrival?: Promise<void>) {
     {
       lease: (request, interrupt) => here.leaseUntil(request, interrupt),
       ready: (request) => here.ready(request),
+      listAsWaiting: (request) => here.listAsWaiting(request),
       release,
     },
     () => ({ ...sources }),

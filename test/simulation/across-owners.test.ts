@@ -288,3 +288,14 @@ test('a prefix is not drained while failing tasks enqueue their successors at ot
     }
     expect(await waiting).toBe(false);
   }));
+
+test('the list of workers shows each waiting call once, whichever server owns its topic', () =>
+  inCluster(CLUSTER, async ({ queue, loop }) => {
+    const topics = await topicsOf(queue);
+    const polls = topics.map((topic) => queue.lease({ topics: [topic], worker: topic, waitMs: 2_000 }));
+    await loop.sleep(1_000);
+    const { workers } = await queue.workers();
+    expect(workers.map(({ name, waiting }) => [name, waiting]).sort()).toEqual(topics.map((name) => [name, 1]).sort());
+    await Promise.all([...polls, loop.sleep(5_000)]);
+    expect((await queue.workers()).workers).toEqual([]);
+  }));

@@ -75,6 +75,20 @@ describe.each(Object.keys(EVENTS))('a server %s', (event) => {
     }),
   );
 
+  test('while the counts of all topics lack a quorum', () =>
+    inCluster({ ...CLUSTER, ...ROOMY, servers: 3 }, async ({ queue, loop, servers, data, running }) => {
+      await fill(queue, topicPerShard('t'));
+      await loop.sleep(3_000);
+      data.hasQuorum = (token) => token !== tokenOfRow(wideTableOf('prefixCount'), { prefix: '*' });
+      EVENTS[event]!(servers);
+      await loop.sleep(20_000);
+      const older = running.slice(event === 'dies' ? 1 : 0);
+      expect(await readyServers(servers)).toEqual(expect.arrayContaining(older));
+      expect(older.map(({ queue }) => queue.status().shards.owned)).toEqual(older.map(() => SHARDS / 3));
+      data.hasQuorum = () => true;
+      await servers.untilHealthy();
+    }));
+
   test.each([
     ['a former', 'refused'],
     ['a running', 'refused'],
@@ -121,6 +135,21 @@ test.each([0, 600, 1_200, 1_800])(
       expect(loop.now - frozenAt).toBeLessThan(FAILOVER_MS);
     }),
 );
+
+test('a dead server stays dead, although its journal was unreadable for a moment', () =>
+  inCluster({ ...CLUSTER, shards: 2, servers: 3, restartMs: DAY_MS }, async ({ loop, data, running }) => {
+    // No failover closes the journal of a server without shards.
+    const idle = running.find(({ queue }) => queue.status().shards.owned === 0)!;
+    const { queue } = running.find((other) => other !== idle)!;
+    const { name } = (await queue.servers()).find(({ shards }) => shards.length === 0)!;
+    idle.process.exit('power cut');
+    await loop.sleep(20_000);
+    data.hasQuorum = (token) => token !== tokenOfRow(JOURNAL, { server: name });
+    await loop.sleep(2_500);
+    data.hasQuorum = () => true;
+    await loop.sleep(3_000);
+    expect(queue.status().servers).toBe(2);
+  }));
 
 test('a settle call does not wait for a topic that has long had no owner', () =>
   inCluster({ ...CLUSTER, servers: 2 }, async ({ queue, loop, data }) => {

@@ -87,7 +87,7 @@ export const workers = (engine: Engine): Promise<WorkerList> =>
     });
     const oldest = await mapLeasedRows(engine, best.take(), infoOf);
     // Leaves out the waiting calls of other servers, because each server lists its own waiting workers.
-    const polls = [...scheduler.waiters].filter(({ isPeer }) => !isPeer);
+    const polls = [...scheduler.waiters].flatMap(({ isPeer, request }) => (isPeer ? [] : request));
     const idle = { leases: 0, topics: 0, waiting: 0, completed: 0, failed: 0 };
     const entries: readonly WorkerInfo[] = [
       ...engine.activity.workers(engine.env.now()).map((activity) => ({ ...idle, ...activity })),
@@ -95,7 +95,7 @@ export const workers = (engine: Engine): Promise<WorkerList> =>
         ...{ ...idle, name, leases, topics: topics.size },
         recentTopics: [...first(topics, TOPICS_OF_WORKER)],
       })),
-      ...polls.map(({ request: { worker, names, prefixes } }) => ({
+      ...[...polls, ...engine.waitingForPeers].map(({ worker, names, prefixes }) => ({
         ...{ ...idle, name: worker, waiting: 1 },
         recentTopics: [
           ...first(names ?? [], TOPICS_OF_WORKER),

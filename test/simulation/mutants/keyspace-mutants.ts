@@ -193,7 +193,7 @@ export const KEYSPACE_MUTANTS: readonly Mutant[] = [
   onKeyspace(
     'prefixes-not-read',
     'a server takes a shard without reading the settings of prefixes',
-    'prepare: () => queue.refreshPrefixes(this.#log),',
+    'prepare: () => queue.prepareForShards(this.#log),',
     'prepare: async () => {},',
     { test: 'test/cluster/prefix-settings.test.ts' },
   ),
