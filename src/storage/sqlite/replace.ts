@@ -49,7 +49,6 @@ export async function stageSqliteStore(from: string, to: string, options: CopyOp
   const hasOldStore = existsSync(target) || hasWal(target) || existsSync(orphanOf(target));
   if (hasOldStore && options.overwrite !== true)
     throw new StoreUnavailableError(`${target} already exists. --force moves it aside and restores`);
-  if (existsSync(orphanOf(target))) renameSync(orphanOf(target), orphanOf(aside(target)));
   // Tests the lock before the long copy, because a running server is the most likely obstacle.
   if (existsSync(target)) lockOld(target).release();
   const path = partialOf(target);
@@ -70,6 +69,14 @@ function installStore(path: string, target: string): string | null {
   // Refuses a new file that still has a WAL. Its final checkpoint has failed silently, so the file alone is incomplete.
   if (hasWal(path))
     throw new StoreUnavailableError(`failed to finish the new file, so ${target} is unchanged. The disk may be full`);
+  const kept = swapFiles(path, target);
+  // Moves an orphaned WAL last. Until the new file is in place, it must keep servers from opening the old one.
+  if (existsSync(orphanOf(target))) renameSync(orphanOf(target), orphanOf(kept ?? aside(target)));
+  return kept;
+}
+
+/** Moves the new file to `target`. @returns the new name of the old file. Null: there was none */
+function swapFiles(path: string, target: string): string | null {
   if (!existsSync(target)) {
     if (hasWal(target)) renameSync(`${target}-wal`, `${aside(target)}-wal`);
     rename(path, target);
@@ -109,7 +116,7 @@ interface OldStore {
   release(): void;
 }
 
-/** Locks the old store. It leaves a damaged store unlocked and unchanged. */
+/** Locks the old store. It leaves a store that no server can open unlocked and unchanged. */
 function lockOld(target: string): OldStore {
   try {
     const { db, close } = openFile(target, false);
@@ -117,9 +124,10 @@ function lockOld(target: string): OldStore {
     // then, that file may belong to the new store.
     return { checkpoint: () => db.pragma('journal_mode = DELETE'), release: close };
   } catch (error) {
-    if (!(error instanceof StoreDamagedError || error instanceof StoreMissingError)) throw error;
+    const isUnusable = error instanceof StoreDamagedError || error instanceof StoreMissingError;
+    if (!isUnusable && !existsSync(orphanOf(target))) throw error;
     assertUnused(target);
-    // Takes no lock: no server can open a damaged file, and an empty file has no tasks to lose.
+    // Takes no lock: no server opens a damaged file, or one beside an orphaned WAL. An empty file has no tasks to lose.
     return { checkpoint: () => {}, release: () => {} };
   }
 }

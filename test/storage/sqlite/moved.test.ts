@@ -79,7 +79,11 @@ it.each(['a restore', 'the return of the file'])('opens again after %s, although
   await eventually(() => existsSync(`${path}-wal.orphaned`));
   if (how !== 'a restore') renameSync(`${path}.aside`, path);
   await store.close();
-  if (how === 'a restore') (await stageSqliteStore(backup, path, { overwrite: true })).install();
+  if (how === 'a restore') {
+    (await stageSqliteStore(backup, path, { overwrite: true })).discard();
+    expect(() => opened(path)).toThrow('was replaced while it was open');
+    (await stageSqliteStore(backup, path, { overwrite: true })).install();
+  }
   expect(await idsOf(opened(path))).toEqual(how === 'a restore' ? [] : [0, 1]);
 });
 
