@@ -1,4 +1,5 @@
 import { Semaphore } from '../core/semaphore.ts';
+import { ANSWER_MS, abortedBy, LONGEST_TIMER_MS } from './abort.ts';
 import type { Connection } from './connection.ts';
 import { ConnectionError, isTransient } from './errors.ts';
 
@@ -19,6 +20,8 @@ const SHORTEST_MS = 12;
 export class LongPollPool {
   /** The error of the latest poll that ran out of retries. */
   outage: unknown = null;
+  /** When a poll last got an answer, by `performance.now()`. */
+  answeredAt = Number.NEGATIVE_INFINITY;
   readonly #longMs: number;
   readonly #long: Semaphore;
   readonly #firstPolls: Semaphore;
@@ -36,11 +39,6 @@ export class LongPollPool {
     this.#long = new Semaphore(limit / 2);
     this.#firstPolls = new Semaphore(this.#shortLimit);
     this.#short = new Semaphore(this.#shortLimit);
-  }
-
-  /** Whether polls wait for a connection. A wait can then reach its time-out without a recent answer. */
-  get isCrowded(): boolean {
-    return this.#short.waiting > 0;
   }
 
   /**
@@ -65,28 +63,70 @@ export class LongPollPool {
   }
 }
 
-interface Wait<T> {
-  /** Makes one poll, which may last `ms` milliseconds. */
-  ask(ms: number): Promise<T>;
-  isOver(answer: T): boolean;
-  readonly forMs: number;
-  readonly signal: AbortSignal;
+interface Context {
+  readonly connection: Connection;
+  readonly polls: LongPollPool;
+  readonly retryMs: number;
 }
 
-/** Polls until an answer ends the wait, or for `forMs`. @returns the last answer @throws the signal's reason */
-export async function pollUntil<T>(
-  {
-    connection,
-    polls,
-    retryMs,
-  }: { readonly connection: Connection; readonly polls: LongPollPool; readonly retryMs: number },
-  { ask, isOver, forMs, signal }: Wait<T>,
+export interface Wait<T> {
+  /** Makes one poll, which may last `ms` milliseconds. */
+  ask(ms: number, signal: AbortSignal): Promise<T>;
+  isOver(answer: T): boolean;
+  readonly forMs: number;
+  /** Each of these ends the wait. */
+  readonly signals: readonly (AbortSignal | undefined)[];
+  /** Gives the outcome if `forMs` is over, and the server does not answer. Absent: the wait needs an answer. */
+  readonly unanswered?: () => T;
+}
+
+const UNANSWERED = Symbol('unanswered');
+
+/**
+ * Polls until an answer ends the wait, or for `forMs`. A wait that stands in line for a connection goes on beyond
+ * `forMs` while the line moves, because its task may have ended long ago.
+ * @returns the last answer
+ * @throws the reason of an aborted signal
+ */
+export async function pollUntil<T>(context: Context, wait: Wait<T>): Promise<T> {
+  const { controller, unlink } = abortedBy(...wait.signals);
+  const giveUpAt = performance.now() + Math.max(wait.forMs, ANSWER_MS);
+  const turn: Turn = { answeredAt: null };
+  let timer: NodeJS.Timeout | undefined;
+  const giveUpInTime = (): void => {
+    const leftMs = Math.max(giveUpAt, (turn.answeredAt ?? context.polls.answeredAt) + ANSWER_MS) - performance.now();
+    if (leftMs > 0) timer = setTimeout(giveUpInTime, Math.min(leftMs, LONGEST_TIMER_MS));
+    else controller.abort(UNANSWERED);
+  };
+  if (wait.unanswered !== undefined) giveUpInTime();
+  try {
+    return await pollInTurns(context, wait, controller.signal, turn);
+  } catch (error) {
+    if (controller.signal.reason === UNANSWERED) return wait.unanswered!();
+    throw error;
+  } finally {
+    clearTimeout(timer);
+    unlink();
+  }
+}
+
+interface Turn {
+  /** The value of `LongPollPool.answeredAt` when the wait got its connection. Null: it has no connection. */
+  answeredAt: number | null;
+}
+
+async function pollInTurns<T>(
+  { connection, polls, retryMs }: Context,
+  { ask, isOver, forMs }: Wait<T>,
+  signal: AbortSignal,
+  turn: Turn,
 ): Promise<T> {
   const deadline = performance.now() + forMs;
   for (let isFirst = true; ; isFirst = false) {
     const [queuedAt, earlierOutage] = [performance.now(), polls.outage];
     const { answer, isEarly } = await polls.take(signal, isFirst, async (longestMs) => {
       const askedAt = performance.now();
+      turn.answeredAt = polls.answeredAt;
       // If another poll ran out of retries while this poll waited for a connection, subtracts that wait from `retryMs`.
       // Otherwise, in an outage, the third poll in line for a connection would fail only after 3 × `retryMs`.
       const outage = polls.outage === earlierOutage ? null : polls.outage;
@@ -95,7 +135,7 @@ export async function pollUntil<T>(
       const leftMs = (): number => Math.max(0, Math.ceil(deadline - performance.now()));
       let ms = Math.min(longestMs, leftMs());
       const send = () =>
-        ask(Math.min(ms, leftMs())).catch((error: unknown) => {
+        ask(Math.min(ms, leftMs()), signal).catch((error: unknown) => {
           // Makes the retry a poll that returns at once. If a proxy cuts long polls, each long retry would fail too,
           // and the client would report an outage although the server is up.
           if (error instanceof ConnectionError) ms = 0;
@@ -105,6 +145,7 @@ export async function pollUntil<T>(
         if (isTransient(error) && !signal.aborted) polls.outage = error;
         throw error;
       });
+      [turn.answeredAt, polls.answeredAt] = [null, performance.now()];
       return { answer, isEarly: performance.now() - askedAt < ms / 2 };
     });
     if (isOver(answer) || performance.now() >= deadline) return answer;

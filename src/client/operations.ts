@@ -13,11 +13,11 @@ import {
   OPERATIONS,
   type Output,
 } from '../api/operations/index.ts';
-import type { QueueMethods } from '../api/queue.ts';
+import type { QueueMethods, TaskInfo } from '../api/queue.ts';
 import { QueueError } from '../core/errors.ts';
 import { asLiteral } from '../core/fields.ts';
 import { Semaphore } from '../core/semaphore.ts';
-import { abortedBy, trueWithin } from './abort.ts';
+import { abortedBy } from './abort.ts';
 import { copyOptions } from './content.ts';
 import type { ClientContext } from './context.ts';
 import type { DrainPart } from './drain.ts';
@@ -153,25 +153,16 @@ export class Operations {
       const [topic, id, options] = args as Args<'task'>;
       const forMs = options?.waitMs ?? 0;
       const ask = (waitMs: number, signal: AbortSignal) => queue.task(topic, id, { ...options, waitMs, signal });
-      return forMs > 0 ? this.#poll(ask, ({ settledAt }) => settledAt !== null, forMs, options?.signal) : null;
+      const [isOver, signals] = [({ settledAt }: TaskInfo) => settledAt !== null, [this.#closing, options?.signal]];
+      return forMs > 0 ? pollUntil(this.#context, { ask, isOver, forMs, signals }) : null;
     }
     if (name !== 'drained') return null;
     const [topic, options] = args as Args<'drained'>;
     const forMs = options?.timeoutMs ?? Number.POSITIVE_INFINITY;
+    if (!(forMs >= 0)) return null;
     const ask = (waitMs: number, signal: AbortSignal) => queue.pollDrained(topic, waitMs, signal);
-    return forMs >= 0 ? trueWithin(forMs, options?.signal, (ended) => this.#poll(ask, Boolean, forMs, ended)) : null;
-  }
-
-  /** Runs `pollUntil`, and aborts it when `ended` aborts or the client closes. */
-  #poll<T>(
-    ask: (waitMs: number, signal: AbortSignal) => Promise<T>,
-    isOver: (answer: T) => boolean,
-    forMs: number,
-    ended: AbortSignal | undefined,
-  ): Promise<T> {
-    const { controller, unlink } = abortedBy(this.#closing, ended);
-    const { signal } = controller;
-    return pollUntil(this.#context, { ask: (ms) => ask(ms, signal), isOver, forMs, signal }).finally(unlink);
+    const wait = { ask, isOver: Boolean, forMs, signals: [this.#closing, options?.signal], unanswered: () => false };
+    return pollUntil(this.#context, wait).catch((error) => (options?.signal?.aborted ? false : Promise.reject(error)));
   }
 }
 

@@ -7,12 +7,12 @@ import { integer } from '../core/numbers.ts';
 import type { Duration } from '../core/units.ts';
 import { toWire } from '../core/wire.ts';
 import { awaiting, sending, tracer } from '../telemetry/spans.ts';
-import { ANSWER_MS, abortedBy, LONGEST_TIMER_MS } from './abort.ts';
+import { LONGEST_TIMER_MS } from './abort.ts';
 import type { ClientContext } from './context.ts';
 import { Drainable, type Parent } from './drainable.ts';
 import { ClientClosedError, handled, ResultTimeoutError, TaskFailedError } from './errors.ts';
 import { noteCall, noteResultWait } from './handler-scope.ts';
-import { pollUntil } from './long-poll-pool.ts';
+import { pollUntil, type Wait } from './long-poll-pool.ts';
 import type { PublishBatcher } from './publish-batcher.ts';
 import { type PublishCounts, type PublishManyOptions, publishAll } from './publish-many.ts';
 import type { AnyTopics, NameOf, PayloadOf, ResultOf, TopicName } from './topic-types.ts';
@@ -192,32 +192,22 @@ export class Publisher<T = AnyTopics> extends Drainable {
     if (timeoutMs !== undefined) integer(timeoutMs, '/timeoutMs', 0, LONGEST_TIMER_MS);
     if (this.isClosed) throw new ClientClosedError();
     this.beginWork();
-    const { controller, unlink } = abortedBy(this.interrupted, signal);
-    const late = () => new ResultTimeoutError(topic, id, timeoutMs!);
-    const timer =
-      timeoutMs === undefined ? undefined : setTimeout(() => controller.abort(late()), Math.max(timeoutMs, ANSWER_MS));
+    const timeOut = (): never => {
+      throw new ResultTimeoutError(topic, id, timeoutMs!);
+    };
+    const wait: Wait<TaskInfo> = {
+      ask: (waitMs, ended) => this.#context.backend.task(topic, id, { waitMs, signal: ended }),
+      isOver: ({ settledAt }) => settledAt !== null,
+      forMs: timeoutMs ?? Number.POSITIVE_INFINITY,
+      signals: [this.interrupted, signal],
+      unanswered: timeOut,
+    };
     try {
-      const task = await noteResultWait(topic, this.#poll(topic, id, timeoutMs, controller.signal));
-      if (task.settledAt === null) throw late();
-      return resultOf(task);
-    } catch (error) {
-      // Asks once more, because the task may have been settled while the poll waited for a connection.
-      if (timeoutMs && error instanceof ResultTimeoutError && this.#context.polls.isCrowded)
-        return await this.#result(topic, id, { timeoutMs: 0, signal }).catch((last: unknown) => {
-          throw last instanceof ResultTimeoutError ? error : last;
-        });
-      throw error;
+      const task = await noteResultWait(topic, pollUntil(this.#context, wait));
+      return wait.isOver(task) ? resultOf(task) : timeOut();
     } finally {
-      clearTimeout(timer);
-      unlink();
       this.endWork();
     }
-  }
-
-  #poll(topic: string, id: string, timeoutMs: number | undefined, signal: AbortSignal): Promise<TaskInfo> {
-    const ask = (waitMs: number) => this.#context.backend.task(topic, id, { waitMs, signal });
-    const isOver = ({ settledAt }: TaskInfo) => settledAt !== null;
-    return pollUntil(this.#context, { ask, isOver, forMs: timeoutMs ?? Number.POSITIVE_INFINITY, signal });
   }
 }
 

@@ -1,12 +1,9 @@
-import { expect, onTestFinished, test, vi } from 'vitest';
-import { untilAborted } from '../../src/client/abort.ts';
+import { describe, expect, onTestFinished, test, vi } from 'vitest';
+import { sleep } from '../../src/client/abort.ts';
 import { Connection } from '../../src/client/connection.ts';
 import { ConnectionError } from '../../src/client/errors.ts';
-import { Client } from '../../src/client/index.ts';
 import { LongPollPool, pollUntil } from '../../src/client/long-poll-pool.ts';
 import { deferred } from '../../src/engine/util/deferred.ts';
-import { serverForTest } from '../http/support/server.ts';
-import { ackAll } from '../support/queue.ts';
 import { times } from '../support/times.ts';
 
 const never = new AbortController().signal;
@@ -80,13 +77,13 @@ test('a wait outlasts a proxy that cuts each long poll', async () => {
   let answers = 0;
   const ask = async (ms: number) =>
     ms > 0 ? Promise.reject(new ConnectionError('http://queue', 'answered 504')) : ++answers;
-  const wait = { ask, isOver: (answer: number) => answer === 3, forMs: 60_000, signal: never };
+  const wait = { ask, isOver: (answer: number) => answer === 3, forMs: 60_000, signals: [] };
   expect(await pollUntil(context, wait)).toBe(3);
 });
 
 test('in an outage, queued waits fail with the first ones, and a later wait tries again', async () => {
   const context = { connection: new Connection(true, () => {}), polls: new LongPollPool(4, 20_000), retryMs: 0 };
-  const wait = (ask: () => Promise<string>) => pollUntil(context, { ask, isOver: () => true, forMs: 1, signal: never });
+  const wait = (ask: () => Promise<string>) => pollUntil(context, { ask, isOver: () => true, forMs: 1, signals: [] });
   const lost = new ConnectionError('http://queue', 'gives no answer');
   const ask = vi.fn(() => Promise.reject(lost));
   await Promise.all(times(20, () => expect(wait(ask)).rejects.toBe(lost)));
@@ -94,16 +91,33 @@ test('in an outage, queued waits fail with the first ones, and a later wait trie
   expect(await wait(async () => 'back')).toBe('back');
 });
 
-test('a result that came while its wait stood in line is found', async () => {
-  const { queue, url } = await serverForTest();
-  const client = new Client(url);
-  onTestFinished(() => client.close());
-  const task = await client.publisher().publish('t', 1);
-  vi.spyOn(LongPollPool.prototype, 'isCrowded', 'get').mockReturnValueOnce(true);
-  vi.spyOn(LongPollPool.prototype, 'take').mockImplementationOnce((signal) =>
-    untilAborted(deferred<never>().promise, signal),
-  );
-  const result = task.result({ timeoutMs: 1 });
-  await ackAll(queue, await queue.lease());
-  expect(await result).toBeNull();
+describe('1,000 waits of a second', () => {
+  /** Runs the waits in virtual time. @returns their outcomes, and when the last one has ended */
+  async function waitAll(answerMs: (index: number) => number) {
+    vi.useFakeTimers();
+    onTestFinished(() => void vi.useRealTimers());
+    const context = { connection: new Connection(true, () => {}), polls: new LongPollPool(16, 20_000), retryMs: 0 };
+    const startedAt = performance.now();
+    const endedAt: number[] = [];
+    const waits = times(1_000, async (index) => {
+      const ask = (_: number, signal: AbortSignal) => sleep(answerMs(index), signal).then(() => true);
+      const wait = { ask, isOver: Boolean, forMs: 1_000, signals: [], unanswered: () => false };
+      return pollUntil(context, wait).finally(() => (endedAt[index] = performance.now() - startedAt));
+    });
+    await vi.runAllTimersAsync();
+    return { outcomes: await Promise.all(waits), endedAt };
+  }
+
+  test('each find their answer, although the line takes longer', async () => {
+    expect((await waitAll(() => 50)).outcomes).not.toContain(false);
+  });
+
+  test('end in time if the server is silent', async () => {
+    expect(new Set((await waitAll(() => 60_000)).endedAt)).toEqual(new Set([1_000]));
+  });
+
+  test('give up a silent poll, although the others get answers', async () => {
+    const { outcomes, endedAt } = await waitAll((index) => (index === 0 ? 60_000 : 50));
+    expect([outcomes.lastIndexOf(false), endedAt[0]]).toEqual([0, 1_000]);
+  });
 });

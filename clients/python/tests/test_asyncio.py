@@ -6,9 +6,9 @@ import asyncio
 import sys
 import threading
 import time
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Coroutine, Iterator, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import asynccontextmanager, suppress
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
 
@@ -416,21 +416,22 @@ def test_a_cancelled_task_that_stops_its_batch_fails_no_other_task(
     run(server, body)
 
 
-def test_a_result_that_came_while_its_wait_stood_in_line_is_found(
-    client: Client, topic: str, monkeypatch: pytest.MonkeyPatch
+def test_waits_find_their_results_although_the_line_outlasts_their_time_outs(
+    server: Server, topic: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    published = client.publisher().publish(topic, 1)
-    task = client.subscriber(topic).next_task()
+    send = Calls._send
 
-    @asynccontextmanager
-    async def never(calls: Calls) -> AsyncGenerator[float, None]:
-        calls._turns = asyncio.Semaphore(0)
-        await asyncio.wrap_future(task._success("done"))
-        async with calls._turns:
-            yield 0
+    async def send_far(*args: Any) -> Any:
+        await asyncio.sleep(0.1)  # The latency of a distant server.
+        return await send(*args)
 
-    monkeypatch.setattr(Calls, "_turn", never)
-    assert published.result(1) == "done"
+    async def body(client: AsyncClient) -> None:
+        published = await client.publisher().publish(topic, 1)
+        await (await client.subscriber(topic).next_task()).success("done")
+        monkeypatch.setattr(Calls, "_send", send_far)
+        assert set(await asyncio.gather(*(published.result(0) for _ in range(400)))) == {"done"}
+
+    run(server, body)
 
 
 def test_a_batch_handler_may_be_a_plain_function(server: Server, topic: str) -> None:

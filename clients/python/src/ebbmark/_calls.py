@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import math
 from collections.abc import AsyncGenerator, Coroutine, Sequence
-from contextlib import asynccontextmanager, nullcontext, suppress
+from contextlib import asynccontextmanager, nullcontext
 from copy import copy
 from itertools import chain, repeat
 from typing import TYPE_CHECKING, Any, TypeVar
@@ -34,6 +34,10 @@ T = TypeVar("T")
 
 _LONG_POLLS = 16
 """Each long poll takes a connection, and a server has 1,024 for all clients. Further waits take turns."""
+_FIRST_POLLS = 8
+"""A wait that finds no free long poll first asks without waiting, on the connections for ordinary calls."""
+_ANSWER_SECONDS = 1.0
+"""Even a time-out of 0 leaves the server this long for one answer."""
 _LONG_POLL_SECONDS = 20.0
 _ROUND_SECONDS = 0.25
 """Waits that take turns get one in about this time, until turns are as short as they can be."""
@@ -49,9 +53,12 @@ class Calls:
         self._core = core
         self._running: set[asyncio.Task[Any]] = set()
         self._turns = asyncio.Semaphore(_LONG_POLLS)
+        self._first_turns = asyncio.Semaphore(_FIRST_POLLS)
         self._bulk_turns = asyncio.Semaphore(_BULK_CALLS)
         self._outage: Exception | None = None
         """The error of the latest poll that ran out of retries."""
+        self._answered_at = -math.inf
+        """When a poll last got an answer, by the loop's clock."""
 
     def close(self) -> None:
         for call in self._running:
@@ -120,17 +127,27 @@ class Calls:
         loop = self._core.loop
         deadline = math.inf if timeout is None else loop.time() + timeout
         check = Call("GET", path, params, {option: 0})
+        turn_began_after: float | None = None  # The value of `_answered_at` when this wait got a connection.
+
+        async def ask(call: Call, waited: float = 0) -> Any:
+            nonlocal turn_began_after
+            turn_began_after = self._answered_at
+            # A retry does not wait. Otherwise a proxy that cuts each long poll would look like an outage.
+            answer = await self._send(call, check, waited)
+            turn_began_after, self._answered_at = None, loop.time()
+            return answer
 
         async def poll() -> Any:
-            # An answer that is ready must not wait for a turn.
-            if self._turns.locked() and (answer := await self._send(check))[until]:
-                return answer
+            # An answer that is ready must not wait behind long polls.
+            if self._turns.locked():
+                async with self._turn(self._first_turns) as waited:
+                    if (answer := await ask(check, waited))[until]:
+                        return answer
             while True:
-                async with self._turn() as waited:
+                async with self._turn(self._turns) as waited:
                     asked_at = loop.time()
                     wait = max(0.0, min(self._poll_seconds(), deadline - asked_at))
-                    # A retry does not wait. Otherwise a proxy that cuts each long poll would look like an outage.
-                    answer = await self._send(Call("GET", path, params, {option: wait}, wait=wait), check, waited)
+                    answer = await ask(Call("GET", path, params, {option: wait}, wait=wait), waited)
                 if answer[until]:
                     return answer
                 if loop.time() >= deadline:
@@ -138,16 +155,20 @@ class Calls:
                 if loop.time() - asked_at < wait / 2:
                     await rest(pause_after(1))  # The server is about to stop.
 
+        if timeout is None:
+            return await poll()
+        polling = loop.create_task(poll())
+        left = max(timeout, _ANSWER_SECONDS)
         try:
-            # Even a time-out of 0 leaves the server a second for one answer.
-            return await asyncio.wait_for(poll(), None if timeout is None else max(timeout, 1.0))
-        except asyncio.TimeoutError:
-            # Asks once more, because the answer may have changed while this wait stood in line.
-            if self._turns.locked():
-                with suppress(asyncio.TimeoutError):
-                    if (answer := await asyncio.wait_for(self._send(check), 1.0))[until]:
-                        return answer
-            return None
+            while left > 0 and not polling.done():
+                await asyncio.wait([polling], timeout=left)
+                # A wait that stands in line goes on while the line moves, because its task may have ended long ago.
+                answered_at = self._answered_at if turn_began_after is None else turn_began_after
+                left = answered_at + _ANSWER_SECONDS - loop.time()
+            return polling.result() if polling.done() else None
+        finally:
+            polling.cancel()
+            await asyncio.gather(polling, return_exceptions=True)
 
     def _poll_seconds(self) -> float:
         """Long polls take at most half of the connections, so that further waits get their turns."""
@@ -156,13 +177,13 @@ class Calls:
         return max(_SHORTEST_TURN_SECONDS, _ROUND_SECONDS * _LONG_POLLS / 2 / len(self._running))
 
     @asynccontextmanager
-    async def _turn(self) -> AsyncGenerator[float, None]:
+    async def _turn(self, turns: asyncio.Semaphore) -> AsyncGenerator[float, None]:
         """Waits for a poll's connection. Yields the seconds of that wait that count against `retry_for`.
 
         They count in an outage. Otherwise each group of polls would add another `retry_for`.
         """
         queued_at, earlier_outage = self._core.loop.time(), self._outage
-        async with self._turns:
+        async with turns:
             outage = None if self._outage is earlier_outage else self._outage
             waited = 0 if outage is None else self._core.loop.time() - queued_at
             if waited >= self._core.retry_for and isinstance(outage, ServerUnreachableError):
