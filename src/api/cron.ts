@@ -27,7 +27,8 @@ const timetables = new LRUCache<string, Timetable>({ max: 256 });
  * @throws QueueError `invalid-input` if the pattern or the time zone is invalid, or the pattern never fires
  */
 export function timetableOf(pattern: unknown, timeZone: unknown): Timetable {
-  const key = JSON.stringify([String(timeZone), String(pattern)]);
+  if (typeof pattern !== 'string') throw notAPattern(pattern, 'it is not a string');
+  const key = JSON.stringify([typeof timeZone === 'string' ? timeZone : checkTimeZone(timeZone), pattern]);
   let timetable = timetables.get(key);
   if (timetable === undefined) {
     timetable = parse(pattern, checkTimeZone(timeZone));
@@ -36,8 +37,7 @@ export function timetableOf(pattern: unknown, timeZone: unknown): Timetable {
   return timetable;
 }
 
-function parse(pattern: unknown, timezone: string): Timetable {
-  if (typeof pattern !== 'string') throw notAPattern(pattern, 'it is not a string');
+function parse(pattern: string, timezone: string): Timetable {
   if (pattern.length > SCHEDULE_PATTERN_CHARACTERS) {
     throw notAPattern(pattern, `it has more than ${SCHEDULE_PATTERN_CHARACTERS} characters`);
   }

@@ -58,3 +58,9 @@ it('a cached timetable does not make a time zone with a field of the pattern val
   timetableOf('* * * * * *', 'UTC');
   expect(() => timetableOf('* * * * *', 'UTC *')).toThrow('IANA name');
 });
+
+it('a cached timetable does not make a list valid', () => {
+  timetableOf('* * * * *', 'UTC');
+  expect(() => timetableOf(['* * * * *'], 'UTC')).toThrow('not a string');
+  expect(() => timetableOf('* * * * *', ['UTC'])).toThrow('IANA name');
+});
