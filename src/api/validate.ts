@@ -12,7 +12,7 @@ import {
   METADATA_BYTES,
   PAYLOAD_BYTES,
   PRIORITY_LEASE_PREFIXES,
-  REASON_BYTES,
+  REASON_CHARACTERS,
   RUN_MS,
   SCHEDULE_PAGE,
   TIERS,
@@ -162,7 +162,7 @@ export function checkCount(list: unknown, path: string, most: number, example: s
 export function checkReason(value: unknown, path: string): string | null {
   if (value === undefined || value === null) return null;
   if (typeof value !== 'string') throw invalid(path, value, 'a string', '"host unreachable"');
-  return cut(value, REASON_BYTES);
+  return cut(value, REASON_CHARACTERS);
 }
 
 export function checkLeaseIds(leaseIds: readonly string[]): readonly string[] {

@@ -1,6 +1,6 @@
 /** An attempt error holds the stored details of a handler's error. The message is stored apart, in `reason`. */
 
-import { ATTEMPT_ERROR, ERROR_STATUS, REASON_BYTES } from './bounds.ts';
+import { ATTEMPT_ERROR, ERROR_STATUS, REASON_CHARACTERS } from './bounds.ts';
 import { invalid, textOfError } from './errors.ts';
 import { checkFields } from './fields.ts';
 import { integer } from './numbers.ts';
@@ -84,7 +84,7 @@ export function describeFailure(thrown: unknown): { readonly reason: string; rea
   const message = read(thrown, 'message');
   const stack = read(thrown, 'stack');
   if (typeof message !== 'string' || typeof stack !== 'string') {
-    const reason = cut(textOfError(thrown), REASON_BYTES);
+    const reason = cut(textOfError(thrown), REASON_CHARACTERS);
     // Some libraries throw plain objects, such as `{ code, message }`.
     return typeof message === 'string' ? { reason, error: checkAttemptError(kindOf(thrown), '/error') } : { reason };
   }
@@ -93,7 +93,7 @@ export function describeFailure(thrown: unknown): { readonly reason: string; rea
   const frames = stack.slice(Math.max(0, stack.search(/^ {4}at /m)));
   const error = checkAttemptError({ ...kindOf(thrown), stack: frames, causes }, '/error');
   const reason = message || causes.find((cause) => cause.message !== '')?.message || error.name;
-  return { reason: cut(reason, REASON_BYTES), error };
+  return { reason: cut(reason, REASON_CHARACTERS), error };
 }
 
 /** Collects an error's nested `cause` and `errors`, breadth first. Stops once it has `ATTEMPT_ERROR.causes` of them. */

@@ -1,7 +1,7 @@
 /** A task's history lists its ended attempts. It must stay small, because the task's row stores it as JSON. */
 
 import type { AttemptError } from './attempt-error.ts';
-import { HISTORY, REASON_BYTES } from './bounds.ts';
+import { HISTORY, REASON_CHARACTERS } from './bounds.ts';
 
 export const ATTEMPT_OUTCOMES = [
   'done',
@@ -66,7 +66,7 @@ export function withAttempt(
     leasedAt: delivery.leasedAt,
     endedAt: ended.at,
     outcome: ended.outcome,
-    reason: ended.reason?.slice(0, REASON_BYTES) ?? null,
+    reason: ended.reason?.slice(0, REASON_CHARACTERS) ?? null,
     ...(ended.error && { error: ended.error }),
   };
   return withinSize([...earlier, past]);

@@ -28,7 +28,7 @@ export const TOPIC_BYTES = 255;
  */
 export const PREFIX_DEPTH = 8;
 export const WORKER_BYTES = 128;
-export const REASON_BYTES = 1024;
+export const REASON_CHARACTERS = 1024;
 /** The maximum size of a task's attempt history. It is small, because each change of the task rewrites the history. */
 export const HISTORY = { attempts: 20, characters: 24_000 } as const;
 /** How much of an attempt's error the queue keeps: the number of causes, and the characters of each text. */

@@ -2,7 +2,7 @@ import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { parseHistory, withAttempt } from '../../src/core/attempt-history.ts';
 import { backoffMs } from '../../src/core/backoff.ts';
-import { HISTORY, REASON_BYTES } from '../../src/core/bounds.ts';
+import { HISTORY, REASON_CHARACTERS } from '../../src/core/bounds.ts';
 import { DEFAULT_SETTINGS } from '../../src/core/settings.ts';
 
 describe('history', () => {
@@ -15,7 +15,10 @@ describe('history', () => {
         }
         const kept = parseHistory(history);
         expect(kept.length).toBe(Math.min(reasons.length, HISTORY.attempts));
-        expect(kept.at(-1)).toMatchObject({ attempt: reasons.length, reason: reasons.at(-1)!.slice(0, REASON_BYTES) });
+        expect(kept.at(-1)).toMatchObject({
+          attempt: reasons.length,
+          reason: reasons.at(-1)!.slice(0, REASON_CHARACTERS),
+        });
         expect(kept.map(({ attempt }) => attempt)).toEqual(
           [...kept].map(({ attempt }) => attempt).sort((a, b) => a - b),
         );
