@@ -29,7 +29,7 @@ const CALLS_AT_ONCE = 8;
 const POLL_MS = 25;
 /** The duration of the leader's lease. If the leading relay dies, another relay takes over after this time. */
 const LEAD_MS = 5_000;
-/** The pause after a full topic or a database error. */
+/** The pause after a blocked topic or a database error. */
 const RETRY_MS = 1_000;
 /** The limit on the set of blocked topics. Above it, the relay clears the set and tries all topics again. */
 const MAX_BLOCKED = 100_000;
@@ -46,12 +46,17 @@ const PERMANENT_CODES: ReadonlySet<string> = new Set([
   'payload-too-large',
   'body-too-large',
 ]);
-const FULL_CODES: ReadonlySet<string> = new Set(['topic-full', 'store-full']);
 /** A proxy's 400 is not permanent: a wrong setting of the proxy can make it refuse all tasks. */
 const isPermanent = (refusal: Extract<EnqueueResult, { id: null }>): boolean =>
   PERMANENT_CODES.has(refusal.code) && !(refusal.code === 'invalid-input' && isProxyRefusal(refusal));
 /** Error codes after which a smaller call may succeed, because one task or the call's size may be the cause. */
 const SPLITTABLE_CODES: ReadonlySet<string> = new Set(['invalid-input', 'payload-too-large', 'body-too-large']);
+/**
+ * Transient error codes that may affect only some topics. The relay blocks such a topic instead of repeating its call,
+ * because the next pass waits for all calls.
+ */
+const UNAVAILABLE_CODES: ReadonlySet<string> = new Set(['store-unavailable', 'not-owner', 'outcome-unknown']);
+const isRepeatable = (error: unknown): boolean => !(error instanceof QueueError && UNAVAILABLE_CODES.has(error.code));
 
 const NEVER = new AbortController().signal;
 setMaxListeners(0, NEVER);
@@ -73,6 +78,8 @@ export class Relay {
   readonly #passTasks = new AdaptiveLimit(PASS_TASKS);
   /** Topics that refuse tasks for now, for example because they are full. The passes skip them until `#unblockAt`. */
   readonly #blocked = new Set<string>();
+  /** The error codes that the relay has reported for the blocked topics. One report a code avoids a flood. */
+  readonly #reportedCodes = new Set<string>();
   #unblockAt = Number.POSITIVE_INFINITY;
   #leadsUntil = 0;
 
@@ -119,6 +126,7 @@ export class Relay {
     const startedAt = performance.now();
     if (startedAt >= this.#unblockAt || this.#blocked.size > MAX_BLOCKED) {
       this.#blocked.clear();
+      this.#reportedCodes.clear();
       this.#unblockAt = Number.POSITIVE_INFINITY;
     }
     const skipped = [...this.#blocked];
@@ -144,6 +152,8 @@ export class Relay {
     const failure = ended.find((one) => one.status === 'rejected');
     if (failure === undefined) return this.#passTasks.succeeded(rows.length, performance.now() - startedAt);
     this.#passTasks.failed(rows.length);
+    // A pass of one task cannot shrink further. Without the block, each later pass would read only this task.
+    if (rows.length === 1) this.#blocked.add(rows[0]!.topic);
     throw failure.reason;
   }
 
@@ -166,8 +176,11 @@ export class Relay {
       if (result.id !== null) continue;
       const reason = `${result.code}: ${result.detail}`;
       if (!isPermanent(result)) {
-        if (!FULL_CODES.has(result.code))
+        // A full topic is backpressure that the user has configured, so it needs no report.
+        if (result.code !== 'topic-full' && !this.#reportedCodes.has(result.code)) {
+          this.#reportedCodes.add(result.code);
           this.#report(new Error(`the queue refuses tasks of the topic ${topic}: ${reason}`));
+        }
         this.#blocked.add(topic);
         return false;
       }
@@ -193,7 +206,7 @@ export class Relay {
     const tasks = items.map(({ task }) => task);
     // A stopping relay aborts the back-off, but waits for a running enqueue. If that enqueue succeeds, the relay must
     // still delete the outbox rows. Retries end after LEAD_MS, when another relay may have taken over.
-    const retry = { forMs: LEAD_MS, signal: NEVER, backoffSignal: this.#signal };
+    const retry = { forMs: LEAD_MS, signal: NEVER, backoffSignal: this.#signal, isRepeatable };
     try {
       return await this.#connection.call(() => this.#backend.enqueue(topic, tasks), retry);
     } catch (thrown) {

@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import { setTimeout as latency, setImmediate as nextTurn } from 'node:timers/promises';
 import Database from 'better-sqlite3';
 import { describe, expect, onTestFinished, test } from 'vitest';
-import type { TaskInput } from '../../src/index.ts';
+import { openQueue, QueueError, type TaskInput } from '../../src/index.ts';
 import { Outbox, sqlite } from '../../src/outbox/index.ts';
 import { lend, transaction } from '../../src/transaction/sqlite.ts';
 import { listen } from '../support/listen.ts';
@@ -107,6 +107,50 @@ test('full topics hold up no other, even if trying all of them takes longer than
   };
   relay(outbox, { enqueue } as typeof queue);
   expect(await queue.lease({ topics: ['free'], waitMs: 20_000 })).toMatchObject([{ payload: 'last' }]);
+});
+
+test.each(['store-unavailable', 'not-owner', 'outcome-unknown'] as const)(
+  'other topics do not wait for the retries of a topic that answers %s',
+  async (code) => {
+    const { database, outbox } = await start();
+    const queue = await memoryQueue();
+    outbox.publish(database, 'down', 'first');
+    const called: string[] = [];
+    const enqueue = async (topic: string, tasks: readonly TaskInput[]) => {
+      if (called.push(topic) === 1) outbox.publish(database, 'up', 'second');
+      if (!called.includes('up')) throw new QueueError(code);
+      return queue.enqueue(topic, tasks);
+    };
+    const { errors } = relay(outbox, { enqueue } as typeof queue);
+    expect(await queue.lease({ topics: ['down'], waitMs: 20_000 })).toMatchObject([{ payload: 'first' }]);
+    expect(called).toEqual(['down', 'up', 'down']);
+    expect(String(errors)).toContain(code);
+  },
+);
+
+test('a topic whose calls get no answer does not starve the others', async () => {
+  const { database, outbox } = await start();
+  const queue = await memoryQueue();
+  outbox.publish(database, 'silent', 'first');
+  const enqueue = async (topic: string, tasks: readonly TaskInput[]) => {
+    if (topic !== 'silent') return queue.enqueue(topic, tasks);
+    outbox.publish(database, 'up', 'second');
+    throw new Error('no answer');
+  };
+  relay(outbox, { enqueue } as typeof queue);
+  expect(await queue.lease({ topics: ['up'], waitMs: 10_000 })).toMatchObject([{ payload: 'second' }]);
+});
+
+test('a full store is reported once for all topics', async () => {
+  const { database, outbox } = await start();
+  const queue = await openQueue({ store: `sqlite:${join(tempDir(), 'queue.db')}`, maxStoreBytes: 1024 * 1024 });
+  onTestFinished(() => queue.stop());
+  while ((await queue.enqueue('filler', [{ payload: 'x'.repeat(100_000) }]))[0]!.id !== null);
+  for (const topic of ['a', 'b', 'c']) outbox.publish(database, topic, 1);
+  const { errors, end } = relay(outbox, queue);
+  await expect.poll(() => errors.length).toBeGreaterThan(0);
+  await end();
+  expect(errors.map(String)).toEqual([expect.stringContaining('store-full')]);
 });
 
 test('a backlog gets through a link on which large calls time out', async () => {
