@@ -9,6 +9,7 @@
  */
 import { createHash } from 'node:crypto';
 import type { JsonValue, TaskPayload } from '../api/queue.ts';
+import { UnrecoverableError } from '../client/errors.ts';
 import { textOfError } from '../core/errors.ts';
 
 /** One delivery of a message. */
@@ -102,9 +103,9 @@ export type Preprocessor = (message: Message) => Contents | Promise<Contents>;
 
 /**
  * Thrown by a reader for an input that is gone. The pipeline acknowledges its message. If a later message names the
- * input again, the pipeline reads it.
+ * input again, the pipeline reads it. A partly stored input becomes dead instead, because a skip would hide the gap.
  */
-export class SkippedError extends Error {}
+export class SkippedError extends UnrecoverableError {}
 
 /** A record, and the position after it. */
 export interface Step<R> {

@@ -195,7 +195,8 @@ export class Worker<R, T> {
     work.reader ??= new BatchReader(this.#context, work.input, positionOf(work), this.#stopping.signal);
     for (;;) {
       const filled = await work.reader.fill(work.maxRecords);
-      if (errorOf(filled) instanceof SkippedError) return this.#skip(work, errorOf(filled));
+      const error = errorOf(filled);
+      if (error instanceof SkippedError && positionOf(work) === null) return this.#skip(work, error);
       if (filled.after === 'stalled') return this.#stall(work);
       const state = this.#stateAfter(filled);
       if (state !== 'reading') return this.#finish(work, filled, state);
@@ -205,11 +206,14 @@ export class Worker<R, T> {
     }
   }
 
-  /** Ends a missing input. An unread input does not become `done`, so that a later message can retry it. */
+  /**
+   * Ends a missing input of which nothing is stored. It becomes `done` only in a redrive. Otherwise a later message can
+   * retry it.
+   */
   #skip(work: ActiveInput<R>, err: unknown): void {
     const { log, name } = this.#context;
     log.warn({ err, pipeline: name, input: work.input.name }, 'skipped a missing input');
-    const isUnread = work.standing.is === 'new' || (positionOf(work) === null && !work.isRevived);
+    const isUnread = work.standing.is === 'new' || !work.isRevived;
     const state = isUnread ? 'waiting' : 'done';
     void this.#commit(work, NOTHING, state, false).then((committed) => {
       if (isUnread && committed.is === 'committed') this.#end(work, { is: 'done' });

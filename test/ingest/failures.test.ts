@@ -1,6 +1,6 @@
 /** Tests what a pipeline does with bad records, missing inputs and large messages. */
 import { once } from 'node:events';
-import { rename, writeFile } from 'node:fs/promises';
+import { rename, rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import type Database from 'better-sqlite3';
 import { describe, expect, onTestFinished, test } from 'vitest';
@@ -8,7 +8,15 @@ import type { ActiveInput } from '../../src/ingest/active-input.ts';
 import type { Settings } from '../../src/ingest/context.ts';
 import { copyOf } from '../../src/ingest/copies.ts';
 import { FailingInputs } from '../../src/ingest/failing-inputs.ts';
-import { files, ndjson, type QueuePort, type Reader, topic, UnrecoverableError } from '../../src/ingest/index.ts';
+import {
+  type Format,
+  files,
+  ndjson,
+  type QueuePort,
+  type Reader,
+  topic,
+  UnrecoverableError,
+} from '../../src/ingest/index.ts';
 import { SkippedError } from '../../src/ingest/ports.ts';
 import { rejectOf } from '../../src/ingest/rejects.ts';
 import { sqlite } from '../../src/ingest/sqlite/index.ts';
@@ -347,6 +355,24 @@ test('an input that fails, and then is missing, is read when it comes back', asy
   await publish('a');
   await untilCounted(pipeline, { acknowledged: 2 });
   expect(texts()).toEqual(['a 0']);
+});
+
+test('an input that goes missing after its first commit is dead, not skipped', async () => {
+  const { run, publish, texts } = await startWorld();
+  const path = join(directory, 'vanishing');
+  await writeFile(path, '"a"\n"b"\n');
+  // A format may open its content more than once.
+  const format: Format<unknown> = async function* (content) {
+    yield* ndjson()(content);
+    await rm(path);
+    yield* ndjson()(content);
+  };
+  const pipeline = run({ messages: 'raw-uri', read: files({ format, missing: 'skip' }), batch: { records: 1 } });
+  await publish(path);
+  await untilCounted(pipeline, { acknowledged: 1 });
+  const error = expect.stringContaining('There is no file');
+  expect((await pipeline.inputs()).inputs).toMatchObject([{ state: 'dead', records: 2, error }]);
+  expect(texts()).toEqual(['a', 'b']);
 });
 
 test('a missing table rejects no record while the pipeline retries', async () => {

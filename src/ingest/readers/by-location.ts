@@ -13,7 +13,7 @@ export interface ReaderOptions<R> {
   /**
    * What happens to an input that was deleted or overwritten before it was read:
    * - `dead`, the default, marks the input as dead with an error.
-   * - `skip` logs the input, and acknowledges its message.
+   * - `skip` logs the input, and acknowledges its message. A partly stored input still becomes dead.
    *
    * One exception to `dead`: if a raw URI is already missing when its message arrives, the queue retries the message.
    */
@@ -57,9 +57,7 @@ export function readerOf<R>(
       try {
         yield* format(content);
       } catch (error) {
-        // Skips a missing input only if none of it is stored. Skipping the rest of an input would hide a partial load.
-        const isSkipped = error instanceof MissingError && missing === 'skip' && from === null;
-        throw isSkipped ? new SkippedError(error.message) : error;
+        throw error instanceof MissingError && missing === 'skip' ? new SkippedError(error.message) : error;
       }
     },
   };
