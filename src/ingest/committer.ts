@@ -220,10 +220,11 @@ export class Committer<R, T> {
         // The sink refused an input without a row: another worker may have finished it, and its row may be pruned.
         // Answers `taken`, which releases the message. The queue redelivers it only if no worker has acknowledged it.
         answer({ is: 'overtaken', standing: { is: 'taken', staleInMs: 0 } });
-      } else if (standing.is === 'dead' && state === 'dead') answer({ is: 'committed' });
+      } else if (standing.is === 'dead' && state === 'dead' && !isRefused) answer({ is: 'committed' });
       else if (standing.is !== 'mine') answer({ is: 'overtaken', standing });
       else if (work.standing.is === 'mine' && standing.position === work.standing.position) return retry();
-      else if (standing.position === to) answer({ is: 'committed' });
+      // The input is still unfinished here. So a batch that ends it was not committed, even if the positions match.
+      else if (standing.position === to && state !== 'done' && state !== 'dead') answer({ is: 'committed' });
       else answer({ is: 'overtaken', standing });
       return false;
     });

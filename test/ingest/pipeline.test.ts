@@ -8,7 +8,7 @@ import { files, lines, topic, UnrecoverableError } from '../../src/ingest/index.
 import { sqlite } from '../../src/ingest/sqlite/index.ts';
 import { KINDS } from '../client/support/queue.ts';
 import { tempDirForFile } from '../support/temp.ts';
-import { counting, named, range, startWorld, untilCounted } from './support/world.ts';
+import { counting, named, never, range, startWorld, untilCounted } from './support/world.ts';
 
 const directory = tempDirForFile();
 
@@ -153,6 +153,62 @@ test('backfill reads the listed inputs, and skips finished ones', async () => {
   expect(await pipeline.backfill(['a', 'b', 'c'])).toEqual({ done: 3, dead: 0, open: 0 });
   expect(texts().sort()).toEqual([...range('a', 2), ...range('b', 2), ...range('c', 2)]);
   await expect(make().backfill(undefined as never)).rejects.toThrow('one that can list inputs');
+});
+
+test('backfill counts an input as open, and stores nothing, if its row may have been pruned', async () => {
+  const { texts, make, database } = await startWorld();
+  const createdAt = Date.now() - 1_000;
+  async function* listOld() {
+    yield { ...named({ payload: 'a' }).inputs[0]!, createdAt };
+  }
+  const pipeline = make({ messages: named, read: { ...counting(1), list: listOld } });
+  await pipeline.backfill(undefined as never);
+  const sink = sqlite(database);
+  await sink.prepare('texts');
+  expect(await sink.prune('texts', { keepMs: 0, keepInputs: 0, leastMs: 0 }, 1)).toBe(1);
+  expect(await pipeline.backfill(undefined as never)).toEqual({ done: 0, dead: 0, open: 1 });
+  expect(texts()).toEqual(['a 0']);
+});
+
+describe('a worker whose last batch comes after the commit of another worker', () => {
+  /** Starts a backfill of one record, whose reader waits for `goOn`. Then the input ends in this state. */
+  async function lateWorker(state: 'done' | 'dead') {
+    const world = await startWorld();
+    const [started, allowed] = [deferred<void>(), deferred<void>()];
+    const reader = counting(state === 'done' ? 1 : 2, (at) => {
+      if (at === 1) throw new UnrecoverableError('bad');
+      started.resolve();
+      return allowed.promise;
+    });
+    const late = world.make({ messages: named, read: { ...reader, list } });
+    const ingested = late.backfill(['a']);
+    await started.promise;
+    const goOn = () => {
+      allowed.resolve();
+      return ingested;
+    };
+    return { ...world, late, goOn };
+  }
+
+  test.each(['done', 'dead'] as const)('still marks the input as %s at the same position', async (state) => {
+    const { make, texts, late, goOn } = await lateWorker(state);
+    const reader = counting(2, (at) => (at === 1 ? never() : undefined));
+    const other = make({ messages: named, read: { ...reader, list }, batch: { ms: 1 } });
+    void other.backfill(['a']);
+    await untilCounted(other, { records: 1 });
+    await other.drain();
+    expect(await goOn()).toMatchObject({ [state]: 1 });
+    expect((await late.inputs()).inputs).toMatchObject([{ state }]);
+    expect(texts()).toEqual(['a 0']);
+  });
+
+  test('does not count an input that the other worker has marked as dead', async () => {
+    const { make, late, goOn } = await lateWorker('dead');
+    const reader = counting(2, (at) => (at === 1 ? Promise.reject(new UnrecoverableError('bad')) : undefined));
+    await make({ messages: named, read: { ...reader, list } }).backfill(['a']);
+    expect(await goOn()).toMatchObject({ dead: 1 });
+    expect(late.counts.dead).toBe(0);
+  });
 });
 
 test('write into SQLite may be async, but must not wait for anything else', async () => {
