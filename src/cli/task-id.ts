@@ -1,6 +1,7 @@
 /** A task id can exceed 100 characters. Commands show and accept its uid: the unique first 26 characters. */
 import type { QueueCalls } from '../client/http-queue.ts';
 import { isFromKey } from '../core/message-keys.ts';
+import { isPrefix } from '../core/names.ts';
 import { UID_PATTERN } from '../core/short-id.ts';
 import { safeText } from '../core/text.ts';
 import { CommandError } from './failure.ts';
@@ -23,7 +24,8 @@ export const chosenMessageId = ({ messageId }: { readonly messageId: string | nu
 /** Expands a uid to a task id by scanning the topic. Returns other text unchanged. */
 export async function wholeId(queue: Pick<QueueCalls, 'tasks'>, topic: string, text: string): Promise<string> {
   const start = SHORT_ID.exec(text)?.[1];
-  if (start === undefined) return text;
+  // A prefix cannot be scanned. The command's own call refuses it, with the right reason.
+  if (start === undefined || isPrefix(topic)) return text;
   let after: string | undefined;
   let looked = 0;
   do {

@@ -430,6 +430,19 @@ describe('the whole API', () => {
     expect((await ebbmark(['why', 'hooks/*'])).err).toContain('not the name of one topic, but a prefix');
   });
 
+  it.each(['.', '..'])('takes %s as the start of topic names', async (start) => {
+    await json(['enqueue', `${start}hidden`, '1']);
+    expect(await json(['lease', `${start}*`])).toMatchObject({ tasks: [{ topic: `${start}hidden` }] });
+    const store = await storeWith([]);
+    const key = await runHere(words(`keys create dots --role admin --prefix ${start} --json --store ${store}`));
+    expect(key).toMatchObject({ code: 0, err: '' });
+  });
+
+  it('says that a redrive takes ids for one topic only', async () => {
+    const refused = await ebbmark(['redrive', 'hooks/*', '--id', '01JC3V5H8N6N3Q0QAZ0S9QF6YD']);
+    expect(refused).toMatchObject(failed(2, 'given for one topic only'));
+  });
+
   it('refuses an integer that would lose digits', async () => {
     const refused = await ebbmark(['enqueue', 'ids', '{"id": 3889108265204450031}']);
     expect(refused).toMatchObject(failed(2, 'would lose digits'));
