@@ -3,13 +3,15 @@ import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { existsSync } from 'node:fs';
 import { readFile, stat, writeFile } from 'node:fs/promises';
+import { createServer } from 'node:net';
 import { join } from 'node:path';
 import Database from 'better-sqlite3';
 import { describe, expect, it, onTestFinished } from 'vitest';
+import { writeServerRecord } from '../../src/cli/server/pid-file.ts';
 import { rawPost, sendRaw } from '../http/support/server.ts';
 import { tasksOf } from '../support/queue.ts';
 import { tempDirForFile, tempStore } from '../support/temp.ts';
-import { failed } from './support/commands.ts';
+import { failed, storeWith } from './support/commands.ts';
 import { run } from './support/run.ts';
 import { type Served, serveWith } from './support/servers.ts';
 
@@ -288,6 +290,21 @@ describe('ebbmark serve', () => {
     expect(await refused.json()).toMatchObject({ code: 'store-unavailable' });
     server.child.kill('SIGTERM');
     expect(await server.ended).toMatchObject({ code: 0 });
+  });
+
+  it.each([
+    ['http', 80],
+    ['https', 443],
+  ])('names the server of its store on the default port of %s', async (scheme, port) => {
+    const store = await storeWith([]);
+    const url = `${scheme}://127.0.0.1:${port}`;
+    writeServerRecord(store.slice('sqlite:'.length), { pid: process.pid, url });
+    // Ignores an error: if this process cannot take the port, the server cannot either.
+    const holder = createServer().listen(port, '127.0.0.1');
+    onTestFinished(() => void holder.close());
+    await once(holder, 'listening').catch(() => {});
+    const second = await run(['serve', '--listen', `127.0.0.1:${port}`, '--store', store]);
+    expect(second).toMatchObject(failed(1, `in use by a running server (process ${process.pid}, ${url})`));
   });
 
   it('does not start on a store that is in use, and leaves the other server running', async () => {

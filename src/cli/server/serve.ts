@@ -296,7 +296,10 @@ function addressFailure(error: unknown, { host, port }: ListenAddress, setting: 
 /** Whether the server on this port is the one that has the store open. */
 function isServerOf(store: StoreAddress, port: number): boolean {
   const record = store.kind === 'sqlite' ? readServerRecord(store.path) : null;
-  return record !== null && Number(new URL(record.url).port) === port;
+  if (record === null) return false;
+  const url = new URL(record.url);
+  // `URL.port` is empty for the default port of the scheme.
+  return Number(url.port || (url.protocol === 'https:' ? 443 : 80)) === port;
 }
 
 /** The absolute path of the SQLite file that this start will create, or else null. */
