@@ -12,11 +12,13 @@
  *     a gap of a merged receipt           enqueues the task (see `mergeReceipts`)
  *     any other                           refuses the call: a late copy of an older call, or a bug in the producer
  */
+
 import { createHash } from 'node:crypto';
 import { crc32 } from 'node:zlib';
 import { refusal } from '../../api/enqueue-parts.ts';
 import type { EnqueueResult, Producer } from '../../api/queue.ts';
 import { ENQUEUE_TASKS, PRODUCER_ID_CHARACTERS, RECEIPT_MS } from '../../core/bounds.ts';
+import { extendCrc } from '../../core/crc.ts';
 import { type ErrorCode, invalid, QueueError } from '../../core/errors.ts';
 import type { Payload } from '../../core/json.ts';
 import { integer } from '../../core/numbers.ts';
@@ -68,7 +70,7 @@ export function receiptName(producer: Producer, tenant: readonly string[] | unde
  * it, two processes that share a producer id, as after a fork, would lose tasks silently.
  */
 export const checksumOf = (topic: string, messageId: unknown, payload: Payload): number =>
-  crc32(payload, crc32(`${topic}\n${String(messageId)}`));
+  extendCrc(crc32(`${topic}\n${String(messageId)}`), payload);
 
 /**
  * Merges a producer's receipts from several shards into one that any shard can use. The result can have *gaps*, because
