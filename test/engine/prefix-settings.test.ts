@@ -8,6 +8,7 @@ import type { MemoryStore } from '../../src/storage/memory.ts';
 import { StoreUnavailableError } from '../../src/storage/store.ts';
 import type { PrefixRow } from '../../src/storage/tables.ts';
 import { put } from '../storage/rows.ts';
+import { ackAll } from '../support/queue.ts';
 import { Server, started } from './support/server.ts';
 
 /** The name of a topic in shard 1 of 2. */
@@ -138,4 +139,15 @@ test('a refresh finds a change that has the same version as one that was rolled 
   await queue.prepareForShards(silentLogger);
   await queue.enqueue(TOPIC, { payload: 1 });
   expect((await queue.topic(TOPIC)).settings.weight).toBe(3);
+});
+
+test('Q6: a task that survives the purge of its prefix keeps its message id, also after it has ended', async () => {
+  const { queue } = await started();
+  const task = { payload: 1, messageId: 'm' };
+  const { id } = await queue.enqueue('p/t', task);
+  // The last step of a purge, which has passed this topic before the enqueue.
+  await queue.forgetBelow('p/*');
+  expect(await queue.taskByMessageId('p/t', 'm')).toMatchObject({ id });
+  await ackAll(queue, await queue.lease());
+  expect(await queue.enqueue('p/t', task)).toMatchObject({ deduplicated: true, settled: true });
 });

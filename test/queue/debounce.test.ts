@@ -162,3 +162,13 @@ test.each(['again', 'replace', 'debounce'] as const)('%s is refused without a me
     { code: 'invalid-input', detail: expect.stringContaining('needs a message id') },
   ]);
 });
+
+test('a task that has expired behind the running one counts as settled', async ({ world }) => {
+  await debounce(world, 1);
+  const running = await leaseAll(world);
+  await debounce(world, 2, { ttlMs: 5_000 });
+  await world.env.advance(60_000);
+  expect(await debounce(world, 3, { onDuplicate: 'keep' })).toMatchObject({ deduplicated: true, settled: true });
+  await ackAll(world.queue, running);
+  expect(await leaseAll(world)).toEqual([]);
+});

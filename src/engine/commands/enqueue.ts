@@ -263,13 +263,8 @@ function insert(
 function messageRow({ state }: Engine, topic: Topic, messageId: string, { onDuplicate }: CheckedTask, now: number) {
   const key = { topic: topic.name, key: messageIdKey(messageId) };
   let row = state.get('message', key);
-  // Keeps the message id taken if its task has survived a purge (Q6). A purge of a prefix first purges each topic, and
-  // then frees all ids by raising `generation`. A task enqueued in between survives, but has the old `generation`.
-  if (
-    row?.settledAt === null &&
-    row.generation < topic.generation &&
-    resolvePointer(state, topic, row.key, row.uid)?.era === topic.era
-  ) {
+  // Keeps the message id taken if its task has survived a purge (see `hasSurvived`).
+  if (row?.settledAt === null && row.generation < topic.generation && resolvePointer(state, topic, row.key, null)) {
     state.put('message', row, changed(row, { generation: topic.generation }));
     row = state.get('message', key);
   }
@@ -281,7 +276,9 @@ function messageRow({ state }: Engine, topic: Topic, messageId: string, { onDupl
   }
   if (row?.settledAt !== null) return row;
   // Skips reading the task, as crawlers send mostly duplicates. Even if it has expired, the dedup window keeps its id.
-  if (onDuplicate === 'keep' && topic.settings.dedupWindowMs !== 0 && topic.row?.purging !== 1) return row;
+  // That does not hold for a held task, which may have expired long ago: no timer ends it.
+  const mayHaveEnded = topic.settings.dedupWindowMs === 0 || topic.row?.purging === 1 || row.heldBy !== null;
+  if (onDuplicate === 'keep' && !mayHaveEnded) return row;
   // The earlier task may be expired or purged, although its row has not ended yet. Ends it now. Otherwise the new task
   // would be dropped as the duplicate of a task that will never run.
   const task = resolvePointer(state, topic, row.key, row.uid);

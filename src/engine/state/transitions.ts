@@ -237,7 +237,8 @@ export function pointByUid(state: State, task: AnyTask, settledAt: number | null
 }
 
 function settlePointers(state: State, task: AnyTask, now: number): void {
-  const { settings } = state.topic(task.topic);
+  const topic = state.topic(task.topic);
+  const { settings } = topic;
   invariant(task.keepUntil !== null, task, 'a settled task has no retention');
   // Pointers must last as long as callers can read the task. A dead letter (status `ready`) expires at
   // `task.keepUntil`, and stays readable for another `retentionMs`.
@@ -249,10 +250,18 @@ function settlePointers(state: State, task: AnyTask, now: number): void {
     // A pointer with `heldBy` must not expire: it records that an earlier task with this message id has not ended.
     // `endHold` sets the expiry later.
     const keepUntil = windowMs === null || pointer.heldBy !== null ? null : Math.max(settledAt + windowMs, foundUntil);
-    state.put('message', pointer, changed(pointer, { settledAt, keepUntil }));
+    const generation = !isByUid(pointer) && hasSurvived(topic, pointer, task) ? topic.generation : pointer.generation;
+    state.put('message', pointer, changed(pointer, { settledAt, keepUntil, generation }));
   }
   releaseHeld(state, task, now);
 }
+
+/**
+ * Whether a task has survived a purge that freed message ids, and so keeps its own (Q6). A purge of a prefix first purges
+ * each topic, and then raises `generation`. A task enqueued in between survives, but its pointer has the old value.
+ */
+const hasSurvived = (topic: Topic, pointer: MessageRow, task: AnyTask | null): boolean =>
+  pointer.settledAt === null && pointer.generation < topic.generation && task?.era === topic.era;
 
 /** Releases the debounced task, if any, that has waited for this task to end. */
 function releaseHeld(state: State, ended: AnyTask, now: number): void {
@@ -299,14 +308,15 @@ export function find(state: State, topic: Topic, id: unknown, now: number): AnyT
 
 /**
  * Returns the task that a `message` row points to.
- * @param uid the expected task. Null: any task of the current generation
+ * @param uid the expected task. Null: any task whose message id no purge has freed
  */
 export function resolvePointer(state: State, topic: Topic, key: string, uid: string | null): AnyTask | null {
   const row = state.get('message', { topic: topic.name, key });
-  if (row === null || (uid === null ? row.generation < topic.generation : row.uid !== uid)) return null;
+  if (row === null || (uid !== null && row.uid !== uid)) return null;
   const place = parsePlace(row.place);
   invariant(place !== null, row, 'a message row points to no place');
-  return taskAt(state, topic, place, row.uid);
+  const task = taskAt(state, topic, place, row.uid);
+  return uid !== null || row.generation >= topic.generation || hasSurvived(topic, row, task) ? task : null;
 }
 
 function taskAt(
