@@ -42,5 +42,6 @@ export function enqueueAtOwners(
 function unknownOutcome(error: unknown): never {
   if (error instanceof QueueError && (error.code === 'invalid-input' || error.code === 'sequence-reused')) throw error;
   const detail = 'A server has not confirmed its part of the tasks. A retry with the same `producer` is safe.';
-  throw new QueueError('outcome-unknown', detail, [], error);
+  const isTooLarge = error instanceof QueueError && error.code === 'body-too-large';
+  throw new QueueError('outcome-unknown', isTooLarge ? `${detail} Send it in smaller parts.` : detail, [], error);
 }
