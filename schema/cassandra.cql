@@ -314,7 +314,7 @@ CREATE TABLE IF NOT EXISTS ebbmark.active (
   tier bigint,                         -- The tier of the log.
   listed_at bigint,                    -- When the log entered the lane. -1: it has left, and the row only bounds reads.
   PRIMARY KEY ((shard, lane), topic, tier)
-) WITH comment = 'Leveled compaction: partitions are read in ranges. No grace: tombstones go at once, and an entry that comes back only costs a read.'
+) WITH comment = 'Leveled compaction: partitions are read in ranges. No grace: tombstones go at once. The owner deletes an entry that comes back when it meets it.'
   AND compaction = {'class': 'LeveledCompactionStrategy', 'unchecked_tombstone_compaction': 'true'}
   AND gc_grace_seconds = 0;
 

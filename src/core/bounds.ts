@@ -166,6 +166,8 @@ export const ALL_TIERS: readonly number[] = [...Array(TIERS).keys()];
 /** The tier that holds a topic's dead letters. It follows the ten priority tiers. */
 export const DEAD_TIER = TIERS;
 export const DEFAULT_PRIORITY = 5;
+/** The tier for all tasks of an ordered topic. */
+export const ORDERED_TIER = DEFAULT_PRIORITY;
 
 function assertBounds(): void {
   const rules: readonly (readonly [boolean, string])[] = [

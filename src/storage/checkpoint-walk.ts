@@ -21,7 +21,7 @@ export interface CheckpointWalk {
    * servers cannot tell a missing entry from an unwritten one.
    */
   unindexed(logs: readonly KeyOf<'checkpoint'>[]): Promise<readonly CheckpointRow[]>;
-  /** Writes the index entries of a log again. Only the owner of the log may call this. */
+  /** Writes the index entries of a log again, and deletes its surplus ones. Only the log's owner may call this. */
   reindex(log: KeyOf<'checkpoint'>): Promise<void>;
 }
 

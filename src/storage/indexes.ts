@@ -22,7 +22,7 @@ export const lanesIn = (bits: number): readonly number[] =>
 
 export interface ActiveEntry {
   readonly topic: string;
-  /** When the log entered its lane. */
+  /** When the log entered its lane. 0: the read was cut off within this topic, which may have no entry. */
   readonly listedAt: number;
 }
 

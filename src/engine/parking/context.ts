@@ -11,7 +11,7 @@ import type { TopicsUnavailableError } from '../unavailable-topics.ts';
 
 export interface ParkingContext {
   readonly env: Pick<Environment, 'now' | 'monotonic' | 'timer' | 'isTenantActive'>;
-  readonly store: Pick<Store, 'readActive' | 'readTimers' | 'shards'>;
+  readonly store: Pick<Store, 'checkpoints' | 'readActive' | 'readTimers' | 'shards'>;
   readonly state: State;
   readonly scheduler: Scheduler;
   readonly commits: GroupCommit;

@@ -9,12 +9,11 @@
  * stale, in two harmless ways: a log may be listed as having ready tasks when it has none, and a timer may be too
  * early. An entry is never missing, and a timer is never too late.
  */
-import { TIERS } from '../../core/bounds.ts';
+import { ORDERED_TIER, TIERS } from '../../core/bounds.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { OTHER_LANE } from '../../storage/indexes.ts';
 import { type CheckpointRow, DELAYED_TIER, isActive } from '../../storage/tables.ts';
 import { nextTick } from '../scheduling/scheduler.ts';
-import { ORDERED_TIER } from '../state/ordered-topics.ts';
 import type { Log, Topic } from '../state/topic.ts';
 import { HELD } from '../state/transitions.ts';
 import { areMarksAhead, formatMarks } from '../state/trim-marks.ts';

@@ -16,6 +16,7 @@ import { TopicsLoadingError, type TopicsUnavailableError } from '../unavailable-
 import type { ParkingContext } from './context.ts';
 import { Newcomers } from './newcomers.ts';
 import { readPosition, storePosition } from './round-positions.ts';
+import { deleteSurplus } from './surplus-entries.ts';
 import { withAvailableTopics } from './with-topics.ts';
 
 /** How many newly ready topics (`newcomers.ts`) a step may add to `Feed.line`, as a share of the topics it loads. */
@@ -216,6 +217,7 @@ export class Feed {
       state.undo.afterDecision(() => finishPage(topics));
     };
     await withAvailableTopics(engine, names, decide, (error) => this.#onSkipped(error, round));
+    await deleteSurplus(engine, earlier, this.#lanes);
     // Eviction runs only after commits. So this waits for one, to make room before the next page is loaded.
     if (state.residents.isOverBudget && this.line.size === 0) await commits.join();
     return outcome;

@@ -9,9 +9,10 @@ import { KNOBS } from '../../core/knobs.ts';
 import { within } from '../../core/runtime.ts';
 import type { Loader } from '../loader.ts';
 import { type Topic, TYPICAL_TOPIC_BYTES } from '../state/topic.ts';
-import { activeNames } from './active-names.ts';
+import { activeEntries } from './active-names.ts';
 import type { ParkingContext } from './context.ts';
 import type { Feeder } from './feeder.ts';
+import { deleteSurplus } from './surplus-entries.ts';
 import type { TimerReader } from './timer-reader.ts';
 import { withAvailableTopics } from './with-topics.ts';
 
@@ -112,11 +113,13 @@ export class Shards {
       engine.state.undo.afterDecision(() => topics.forEach(scheduler.admit, scheduler));
       return topics;
     };
-    for await (const names of splitPages(activeNames(engine, { begin: '', shards }), pageTopics)) {
+    for await (const entries of splitPages(activeEntries(engine, { begin: '', shards }), pageTopics)) {
       if (scheduler.waiters.isStopped || !shards.some(isWarming)) return;
+      const names = entries.map(({ topic }) => topic);
       const topics = await withAvailableTopics(engine, names, admit, () => {});
       if (topics.length < names.length) return;
       ready.push(...topics.filter(({ readyTrees }) => readyTrees !== 0));
+      await deleteSurplus(engine, entries);
     }
     for (const shard of shards.filter(isWarming)) {
       this.#warming.delete(shard);
@@ -140,11 +143,11 @@ export class Shards {
 }
 
 /**
- * Splits each page into pages of at most `size` names. An empty page is yielded too, so that the caller gets a chance
+ * Splits each page into pages of at most `size` items. An empty page is yielded too, so that the caller gets a chance
  * to stop.
  */
-async function* splitPages(pages: AsyncIterable<readonly string[]>, size: number): AsyncGenerator<readonly string[]> {
-  for await (const names of pages) {
-    for (let at = 0; at === 0 || at < names.length; at += size) yield names.slice(at, at + size);
+async function* splitPages<T>(pages: AsyncIterable<readonly T[]>, size: number): AsyncGenerator<readonly T[]> {
+  for await (const items of pages) {
+    for (let at = 0; at === 0 || at < items.length; at += size) yield items.slice(at, at + size);
   }
 }

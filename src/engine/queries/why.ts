@@ -2,7 +2,7 @@
 
 import type { Blocker, Explanation, TaskInfo } from '../../api/queue.ts';
 import type { Limit } from '../../core/allowance.ts';
-import { TIERS } from '../../core/bounds.ts';
+import { ORDERED_TIER, TIERS } from '../../core/bounds.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { shellWord } from '../../core/shell-word.ts';
 import { duration } from '../../core/text.ts';
@@ -10,7 +10,7 @@ import { DELAYED_TIER, type KeyOf, type TaskRow } from '../../storage/tables.ts'
 import { anew, refusalToRedrive } from '../commands/redrive.ts';
 import type { Engine } from '../engine.ts';
 import { first, type Lease } from '../scheduling/lease-index.ts';
-import { byOrder, ORDERED_TIER, waitsFor } from '../state/ordered-topics.ts';
+import { byOrder, waitsFor } from '../state/ordered-topics.ts';
 import type { State } from '../state/state.ts';
 import { largeBytesOf, withinBytes } from '../state/steps.ts';
 import { type AnyTask, taskIdOf } from '../state/task-id.ts';

@@ -12,7 +12,12 @@
 import type { ScannerOptions } from '../../api/environment.ts';
 import { SCANNER } from '../../core/bounds.ts';
 import { KNOBS } from '../../core/knobs.ts';
-import { PartitionUnavailableError, StoreDamagedError, StoreUnavailableError } from '../../storage/store.ts';
+import {
+  type DelayedPage,
+  PartitionUnavailableError,
+  StoreDamagedError,
+  StoreUnavailableError,
+} from '../../storage/store.ts';
 import { type CheckpointRow, DELAYED_TIER, isActive, type ScannerRow, type TaskRow } from '../../storage/tables.ts';
 import { isBeforeWakeUp, isOverdue, type Suspect } from '../scanner-messages.ts';
 import { openRangesOf } from '../state/open-tasks.ts';
@@ -178,10 +183,19 @@ export class CompletionScanner implements Service {
     return NO_FINDINGS;
   }
 
+  /**
+   * Looks for an overdue delayed task before the log's `wakeAt`. On Cassandra, the markers of deleted tasks can fill the
+   * first page. The scanner reads on only if the log has no `wakeAt`, which proves that its tasks are hidden.
+   */
   async #readFirstDelayed(log: CheckpointRow): Promise<Findings> {
     const { loader, env } = this.#context.engine;
-    const [first] = (await loader.readDelayed(log, { topic: log.topic, dueAt: 0, uid: '' }, 1)).rows;
-    await this.#spend(costOfQuery(1, largeBytesAt(log, 0)));
+    let page: DelayedPage = { rows: [], next: { topic: log.topic, dueAt: 0, uid: '' } };
+    for (let count = 1; page.next !== null && page.rows.length === 0; count = KNOBS.stepRows) {
+      page = await loader.readDelayed(log, page.next, count);
+      await this.#spend(costOfQuery(count, largeBytesAt(log, 0)));
+      if (log.wakeAt !== null) break;
+    }
+    const [first] = page.rows;
     if (first === undefined || !isOverdue(first.dueAt, env.now()) || !isBeforeWakeUp(first, log)) return NO_FINDINGS;
     return { ...NO_FINDINGS, hidden: { topic: first.topic, dueAt: first.dueAt, uid: first.uid } };
   }

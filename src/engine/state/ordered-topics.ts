@@ -16,12 +16,10 @@
  * Two kinds of task are in other logs, and are leased before the main log. First come redriven dead letters. Then come
  * tasks that were enqueued before the topic became ordered.
  */
-import { DEAD_TIER, DEFAULT_PRIORITY, TIERS } from '../../core/bounds.ts';
+import { DEAD_TIER, ORDERED_TIER, TIERS } from '../../core/bounds.ts';
 import type { TopicSettings } from '../../core/settings.ts';
 import type { CheckpointRow } from '../../storage/tables.ts';
 
-/** The tier for all tasks of an ordered topic. It is the tier of the default priority. */
-export const ORDERED_TIER = DEFAULT_PRIORITY;
 /** The tier for the redriven dead letters of an ordered topic. */
 export const FRONT_TIER = TIERS - 1;
 

@@ -8,13 +8,13 @@
 import { type Clock, settingsBy } from '../../api/environment.ts';
 import type { TopicCounts } from '../../api/queue.ts';
 import { type Allowance, allowanceOf, closedBy, hasLimits, type LimitState } from '../../core/allowance.ts';
-import { DEAD_TIER, TIERS } from '../../core/bounds.ts';
+import { DEAD_TIER, ORDERED_TIER, TIERS } from '../../core/bounds.ts';
 import type { TopicSettings } from '../../core/settings.ts';
 import { type CheckpointRow, DELAYED_TIER, isActive, type TaskRow, type TopicRow } from '../../storage/tables.ts';
 import type { Deadlines } from '../util/deadlines.ts';
 import type { CacheEntry } from './cache-entry.ts';
 import type { OpenTasks } from './open-tasks.ts';
-import { ORDERED_TIER, waitsFor } from './ordered-topics.ts';
+import { waitsFor } from './ordered-topics.ts';
 import { type Prefix, SettingsLayer } from './prefixes.ts';
 import type { TrimMark } from './trim-marks.ts';
 import { NO_MARKS } from './trim-marks.ts';

@@ -10,6 +10,8 @@
  * its limit counts only live rows. So a fraction of the deletions write a *marker* instead: a live row that expires.
  * Markers count towards the limit, which bounds the tombstones that one read skips.
  */
+
+import { ORDERED_TIER } from '../../core/bounds.ts';
 import { FairSemaphore } from '../../core/fair-semaphore.ts';
 import { groupBy } from '../../core/group-by.ts';
 import { KNOBS } from '../../core/knobs.ts';
@@ -18,6 +20,7 @@ import {
   type ActiveEntry,
   type ActivePage,
   activePage,
+  OTHER_LANE,
   type TimerEntry,
   type TimerPage,
   timerPage,
@@ -51,6 +54,12 @@ export function entryWrites(before: CheckpointRow | null, after: CheckpointRow |
   if (lane !== null && (lane !== before?.lane || listedAt !== before.listedAt)) add('listed', { lane, listedAt });
   if (timerAt !== null && timerAt !== before?.timerAt) add('timer', { timerAt });
   return writes;
+}
+
+/** The writes that restore a checkpoint's entries, and delete those in the other lanes that its log can use. */
+export function rewrites(log: CheckpointRow, time: number): IndexWrite[] {
+  const others = [...new Set([log.tier, ORDERED_TIER, OTHER_LANE])].filter((lane) => lane !== log.lane);
+  return [...entryWrites(null, log, time), ...others.flatMap((lane) => entryWrites({ ...log, lane }, null, time))];
 }
 
 /** Returns a deletion for each partition of `wake` that lies entirely before the shard's new `timersFrom`. */

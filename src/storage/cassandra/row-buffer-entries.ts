@@ -3,7 +3,7 @@ import { heapBytesOf } from '../../core/json.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import type { Change, TrimmedRange } from '../store.ts';
 import type { CheckpointRow, Content, PrefixCountRow, Table, Task } from '../tables.ts';
-import { entryWrites, passedWrites } from './index-tables.ts';
+import { entryWrites, passedWrites, rewrites } from './index-tables.ts';
 import { CONTENTS, type ContentColumn, type Row } from './partition-layout.ts';
 import { type Deletion, difference, keyOf, type Write } from './record.ts';
 import type { Cells } from './wide-column.ts';
@@ -45,7 +45,7 @@ export interface Entry {
   bytes: number;
   /** The estimated size of the row when it entered the buffer. */
   readonly baseBytes: number;
-  /** Whether an index lacks an entry of this checkpoint. If so, each write of the row also writes its entries. */
+  /** Whether the indexes are wrong about this checkpoint. If so, each write of the row rewrites its entries. */
   isUnindexed: boolean;
   /** The chunks that this server has written for the durable state, or for a record in flight. */
   chunks: readonly Chunks[];
@@ -130,12 +130,15 @@ export function bytesOf(before: Row | null, after: Row | null): number {
 /** Appends the writes that change a row from `before` to `after`. They include its changes of the indexes. */
 export function addWrites(writes: Write[], entry: Entry, before: Row | null, after: Row | null, time: number): void {
   const { table, key } = entry;
+  if (entry.isUnindexed && after !== null) {
+    writes.push(...rewrites(after as CheckpointRow, time));
+    if (before?.version === after.version) return;
+  }
   if (after !== null) writes.push({ kind: 'row', table, cells: cellsOf(entry, before, after), time });
   else if (before !== null) writes.push({ kind: 'gone', table, cells: keyOf(table, key), time });
   if (table === 'prefixCount') writes.push(...passedWrites(before as PrefixCountRow, after as PrefixCountRow, time));
   if (table !== 'checkpoint') return;
   writes.push(...entryWrites(before as CheckpointRow | null, after as CheckpointRow | null, time));
-  if (entry.isUnindexed && after !== null) writes.push(...entryWrites(null, after as CheckpointRow, time));
 }
 
 /** The key of a deletion in `Partition.chunkDeletions`. */

@@ -62,7 +62,7 @@ const OPTIONS: Readonly<Record<string, Options>> = {
   active: [
     PURGING,
     0,
-    'Leveled compaction: partitions are read in ranges. No grace: tombstones go at once, and an entry that comes back only costs a read.',
+    'Leveled compaction: partitions are read in ranges. No grace: tombstones go at once. The owner deletes an entry that comes back when it meets it.',
   ],
   wake: [
     PURGING,

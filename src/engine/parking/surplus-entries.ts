@@ -1,0 +1,27 @@
+/**
+ * A surplus entry of the active index names a topic that has no log in the entry's lane. On Cassandra, a deleted entry comes back if a node has
+ * missed the deletion, because the table keeps no tombstones. Each later search would load that topic in vain.
+ */
+import type { ActiveEntry } from '../../storage/indexes.ts';
+import type { ParkingContext } from './context.ts';
+
+/**
+ * Deletes the surplus entries among those whose topics the caller has just loaded. It ignores errors, because the next
+ * search finds the entries again.
+ * @param lanes the lanes from which the entries were read, as a bit set. Default: all
+ */
+export async function deleteSurplus(
+  engine: ParkingContext,
+  entries: readonly ActiveEntry[],
+  lanes = -1,
+): Promise<void> {
+  if (!engine.commits.isRemote) return;
+  const logs = entries.flatMap(({ topic: name, listedAt }) => {
+    const topic = engine.state.topics.get(name);
+    // Skips a topic that has changed since its load, because that change may have deleted the entry.
+    if (listedAt === 0 || topic?.commits !== 0) return [];
+    const isListed = topic.logs.some(({ lane }) => lane !== null && lanes & (1 << lane));
+    return isListed ? [] : topic.logs.map(({ tier }) => ({ topic: name, tier }));
+  });
+  await Promise.allSettled(logs.map((log) => engine.store.checkpoints.reindex(log)));
+}

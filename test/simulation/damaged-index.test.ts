@@ -1,0 +1,64 @@
+/** The owner corrects what leads to tasks on Cassandra, after the tables have lost a write. */
+import { expect, test } from 'vitest';
+import type { Mutation } from '../../src/storage/cassandra/wide-column.ts';
+import { ACTIVE, wideTableOf } from '../../src/storage/cassandra/wide-tables.ts';
+import { DELAYED_TIER } from '../../src/storage/tables.ts';
+import { fill, namesOf } from '../engine/support/parking.ts';
+import { times } from '../support/times.ts';
+import { inCluster, ROOMY } from './story.ts';
+
+const RETENTION_MS = 300_000;
+const CLUSTER = { servers: 1, shards: 2, timeScale: 1_000, ...ROOMY };
+
+test.each([
+  ['the warm-up', CLUSTER],
+  ['the feeder', { ...CLUSTER, topicBytes: 1 }],
+])('%s deletes index entries whose deletion a node has missed', (_, scenario) =>
+  inCluster(scenario, async ({ queue, loop, servers, data }) => {
+    const kept = namesOf('kept/', 6);
+    await queue.configure('gone/*', { retentionMs: RETENTION_MS });
+    await fill(queue, [...namesOf('gone/', 30), ...kept]);
+    await loop.sleep(3_000);
+    const write = data.write.bind(data);
+    const isDeletion = (one: Mutation) => one.table === ACTIVE && (one.kind !== 'put' || one.cells.listedAt === -1);
+    data.write = (all, ...rest) =>
+      write(
+        all.filter((one) => !isDeletion(one)),
+        ...rest,
+      );
+    await queue.purge('gone/*');
+    await loop.sleep(2 * RETENTION_MS);
+    await servers.stopAll();
+    data.write = write;
+    const listed = () => data.rowsOf(ACTIVE).filter(({ lane, listedAt }) => lane === 5 && Number(listedAt) > 0);
+    expect(listed()).toHaveLength(36);
+    await servers.start(1);
+    await servers.running[0]!.queue.lease({ topics: ['gone/*'], waitMs: 5_000 });
+    expect(
+      listed()
+        .map(({ topic }) => topic)
+        .sort(),
+    ).toEqual(kept);
+  }),
+);
+
+test('the scanner finds a hidden delayed task behind the markers of many deleted ones', () => {
+  const budgets = { ...ROOMY.budgets, scanner: { intervalMs: 5_000, rowsPerSecond: 100_000 } };
+  return inCluster({ ...CLUSTER, budgets }, async ({ queue, loop, servers, data }) => {
+    await queue.enqueue(
+      't',
+      times(50, () => ({ payload: 1, delayMs: 3_000 })),
+    );
+    await queue.enqueue('t', { payload: 2, delayMs: 20_000 });
+    await loop.sleep(8_000);
+    await servers.stopAll();
+    const table = wideTableOf('checkpoint');
+    const dueAt = Number(data.rowsOf(table).find(({ tier }) => tier === DELAYED_TIER)!.wakeAt);
+    const cells = { topic: 't', segment: 0, tier: DELAYED_TIER, wakeAt: dueAt + 5_000 };
+    data.write([{ kind: 'put', table, cells, time: (dueAt - 12_000) * 1_000 }]);
+    await servers.start(1);
+    await loop.sleep(60_000);
+    expect((await servers.running[0]!.queue.topic('t')).counts).toMatchObject({ ready: 51, delayed: 0 });
+    expect(servers.violations.splice(0)).toEqual([expect.stringContaining('the due time of delayed tasks')]);
+  });
+});
