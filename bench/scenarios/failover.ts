@@ -8,7 +8,7 @@ import { type ServerProcess, until } from '../../test/support/server-process.ts'
 import type { BenchOptions } from '../options.ts';
 import { atMost, type Row, valueRow } from '../support/report.ts';
 import type { Stores } from '../support/stores.ts';
-import { fill, killFirst, PROBES, replace, withThreeServers } from '../support/three-servers.ts';
+import { countTasks, fill, killFirst, PROBES, replace, withThreeServers } from '../support/three-servers.ts';
 
 /** The number of topics that get new tasks during the restarts. */
 const LIVE_TOPICS = 1_000;
@@ -22,8 +22,7 @@ export function failover(stores: Stores, { topics: asked, progress }: BenchOptio
     await fill(servers, topics, progress);
     progress('failover: rolling restart');
     const added = await underLoad(servers, () => restartEach(servers, store));
-    const { ready, delayed, leased, dead } = (await servers[0]!.queue.topic('tenant/*')).counts;
-    const miscounted = Math.abs(ready + delayed + leased + dead - topics - added);
+    const miscounted = Math.abs((await countTasks(servers[0]!)) - topics - added);
     progress('failover: kill -9');
     const recovery = await killFirst(servers, topics);
     progress('failover: audit');

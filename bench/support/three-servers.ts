@@ -58,20 +58,26 @@ export async function fill(
   });
 }
 
+/** Counts the unsettled tasks and the dead letters of all topics. A lease does not change this sum. */
+export async function countTasks({ queue }: ServerProcess): Promise<number> {
+  const { ready, delayed, leased, dead } = (await queue.topic('tenant/*')).counts;
+  return ready + delayed + leased + dead;
+}
+
 /** The seconds from the kill of a server until each stage of the failover. */
 export interface Recovery {
   readonly detected: number;
   readonly enqueuedP99: number;
   /** The seconds until a task was leased from each probed topic. */
   readonly leased: number;
-  /** The seconds until `tenant/*` counts its ready tasks again, with at most `PROBES` missing. */
+  /** The seconds until `tenant/*` counts exactly its tasks again. */
   readonly counted: number;
   readonly failedCalls: number;
 }
 
 /** Kills the first server, and probes topics of all shards through the other two. */
 export async function killFirst([first, ...survivors]: readonly ServerProcess[], topics: number): Promise<Recovery> {
-  const tasks = (await first!.queue.topic('tenant/*')).counts.ready;
+  const tasks = await countTasks(first!);
   await kill(first!);
   const killedAt = performance.now();
   const sinceKill = (): number => (performance.now() - killedAt) / 1_000;
@@ -96,10 +102,8 @@ export async function killFirst([first, ...survivors]: readonly ServerProcess[],
   });
   const times = await Promise.all(probes);
   const [enqueues, leases] = [times.map(([enqueue]) => enqueue), times.map(([, lease]) => lease)];
-  // The count of a prefix is complete only after each shard has an owner.
-  const counted = await untilTrue(
-    async () => (await survivors[0]!.queue.topic('tenant/*')).counts.ready >= tasks - PROBES,
-  );
+  // The count of a prefix is complete only after each shard has an owner. Each probe adds one task, and settles none.
+  const counted = await untilTrue(async () => (await countTasks(survivors[0]!)) === tasks + PROBES);
   return {
     detected: await detected,
     enqueuedP99: percentile(enqueues, 0.99),
