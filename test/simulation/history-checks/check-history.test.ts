@@ -239,11 +239,31 @@ describe('Q1: no lost and no phantom tasks', () => {
   test.each([
     ['a payload that nobody sent', { payload: { t: 7 } }],
     ['another id than was told', { id: id(8) }],
+    ['another priority than the default', { priority: 4 }],
     ['other metadata', { metadata: { a: 'b' } }],
     ['another message id', { messageId: 'x', id: id(1) }],
   ])('a delivery with %s', (_, changed) => {
     const story = enqueued().lease(10, [{ index: 1, ...changed }]);
     expect(story.broken()).toContain('Q1 nowhere');
+  });
+
+  test.each([
+    [10, []],
+    [5, ['Q1 nowhere']],
+  ])('the default priority is the middle band: a delivery with %i', (priority, broken) => {
+    const story = enqueued().lease(10, [{ index: 1, priority }]);
+    story.settings.set('t', { ...story.settings.get('t')!, bands: [1, 10, 100] });
+    expect(story.broken()).toEqual(broken);
+  });
+
+  test.each([
+    [5, { priority: 9 }, []],
+    [5, { priority: 8 }, ['Q1 nowhere']],
+    [5, { delayMs: 0 }, ['Q1 nowhere']],
+    [20, { priority: 9 }, ['Q1 nowhere']],
+  ])('a delivery with priority 9 at 10 ms, and a reschedule at %i ms with %j', (at, change, broken) => {
+    const story = enqueued().call('reschedule', at, { topic: 't', id: id(1), change }, lost);
+    expect(story.lease(10, [{ index: 1, priority: 9 }]).broken()).toEqual(broken);
   });
 
   test('a delivery of a task that was refused', () => {

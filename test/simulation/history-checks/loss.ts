@@ -16,6 +16,8 @@ import {
 } from './facts.ts';
 
 const SETTLED = new Set(['done', 'dead', 'expired', 'cancelled']);
+/** The default priority of a topic without `bands`. With `bands`, it is the middle band. */
+const DEFAULT_PRIORITY = 5;
 
 /** Each delivery matches an enqueue in its payload, metadata, message id and task id. */
 export function noPhantomTasks(facts: Facts): readonly string[] {
@@ -45,9 +47,18 @@ function mismatchOf(facts: Facts, delivery: Delivery): string | null {
   if (!isDeepStrictEqual(task.payload, input.payload)) return 'another payload than was sent';
   if (JSON.stringify(task.metadata) !== JSON.stringify(input.metadata ?? {})) return 'other metadata than was sent';
   if (task.messageId !== possible[0]!.messageId) return `message id ${task.messageId}`;
-  const known = facts.task(delivery.topic, task.id);
-  if (known.reschedules.length === 0 && task.priority !== (input.priority ?? task.priority)) return 'another priority';
-  return null;
+  const priorities = prioritiesOf(facts, delivery, input.priority);
+  return priorities.includes(task.priority) ? null : `priority ${task.priority}, not ${priorities.join(' or ')}`;
+}
+
+/** The priorities that a delivery may have: that of its enqueue, and those of earlier reschedules. */
+function prioritiesOf(facts: Facts, { topic, task, call }: Delivery, sent: number | undefined): readonly number[] {
+  const { bands } = facts.settings(topic);
+  const byDefault = bands === null ? DEFAULT_PRIORITY : bands[Math.floor(bands.length / 2)]!;
+  const changes = facts
+    .task(topic, task.id)
+    .reschedules.filter((one) => one.began.at < call.ended!.at && (one.answer?.kind === 'ok' || isOutcomeUnknown(one)));
+  return [sent ?? byDefault, ...changes.flatMap(({ args }) => args.change.priority ?? [])];
 }
 
 /** True if an enqueue attempt may have created or replaced the task with this id. */
