@@ -1,3 +1,4 @@
+import type { SettleRequest } from '../../../src/api/queue.ts';
 import { formatLeaseToken } from '../../../src/core/lease-token.ts';
 import { Client } from './client.ts';
 
@@ -24,13 +25,29 @@ export class Hoarder extends Client {
    * Leases up to 100 tasks. Each call also asks for a made-up topic and a made-up prefix. So the calls differ in
    * `topics`, and servers cannot share work between them.
    */
-  #hoard(): Promise<unknown> {
+  async #hoard(): Promise<void> {
     const { random, world } = this;
-    return this.lease({
+    const answer = await this.lease({
       topics: [`${random.pick(world.scenario.topics).name[0]}*`, this.#newTopic(), `${this.#newTopic()}/*`],
       ...{ max: 100, maxPerTopic: 100, leaseMs: 2_000, waitMs: random.pick([0, 1_000]) },
       worker: this.name,
     });
+    if (answer.kind === 'ok' && answer.value.length > 0) await this.#forgeReport(random.pick(answer.value).leaseId);
+  }
+
+  /** Reports on a leased task. The lease id has the right key and position, but another random part. */
+  #forgeReport(realId: string): Promise<unknown> {
+    const token = this.random.token();
+    const leaseId = token + realId.slice(token.length);
+    return this.settle(
+      this.random.pick<SettleRequest>([
+        { ack: [{ leaseId }] },
+        { nack: [{ leaseId }] },
+        { release: [{ leaseId }] },
+        { extend: [{ leaseId, leaseMs: 2_000 }] },
+        { progress: [{ leaseId, position: 1 }] },
+      ]),
+    );
   }
 
   #settleForgedLeases(): Promise<unknown> {

@@ -312,6 +312,11 @@ describe('Q2 and Q3: one lease, one settlement', () => {
     expect(leasedAgain().settle(1_600, kind, 'lease-1-10').broken()).toContain('Q3');
   });
 
+  test.each(['ack', 'nack', 'release', 'extend'] as const)('%s with a forged lease id', (kind) => {
+    expect(leased().settle(20, kind, 'forged').broken()).toEqual(['Q3']);
+    expect(leased().settle(20, kind, 'forged', {}, false).broken()).toEqual([]);
+  });
+
   test('a settlement of a cancelled task', () => {
     const story = leased();
     story.call('cancel', 12, { topic: 't', id: id(1) }, ok(info(1, 'cancelled', {})));

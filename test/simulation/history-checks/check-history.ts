@@ -9,7 +9,7 @@ import { cursorsGrow } from './cursors.ts';
 import { oneTaskPerMessageId } from './dedup.ts';
 import { Facts, name } from './facts.ts';
 import { highestFirst, matchesRequest, noMissedTasks, noStarvation } from './fairness.ts';
-import { fenced, lostForGood, oneLease } from './fence.ts';
+import { fenced, forgedIsRefused, lostForGood, oneLease } from './fence.ts';
 import { limitsEnd, limitsHold } from './limits.ts';
 import { noPhantomTasks, nothingLost, purgedIsGone } from './loss.ts';
 import { firedOnce } from './schedules.ts';
@@ -21,6 +21,7 @@ const RULES: readonly ((facts: Facts) => readonly string[])[] = [
   purgedIsGone,
   oneLease,
   fenced,
+  forgedIsRefused,
   lostForGood,
   cursorsGrow,
   oneTaskPerMessageId,

@@ -5,7 +5,8 @@ import type { TopicSettings } from '../../../src/core/settings.ts';
 import type { AnyCall, Call, CallKind, History, SentTask } from '../history.ts';
 import { perTopicCalls } from './per-topic-calls.ts';
 
-export type SettleKind = 'ack' | 'nack' | 'extend' | 'progress' | 'release';
+export const SETTLE_KINDS = ['ack', 'nack', 'extend', 'progress', 'release'] as const;
+export type SettleKind = (typeof SETTLE_KINDS)[number];
 const ENDING: ReadonlySet<SettleKind> = new Set(['ack', 'nack', 'release']);
 
 /** One task of one enqueue call. A retry is a separate attempt. */
@@ -170,7 +171,7 @@ export class Facts {
 
   #settled(call: Call<'settle'>): void {
     const { answer, args } = call;
-    for (const kind of ['ack', 'nack', 'extend', 'progress', 'release'] as const) {
+    for (const kind of SETTLE_KINDS) {
       for (const [index, item] of (args[kind] ?? []).entries()) {
         const delivery = this.leases.get(item.leaseId);
         if (delivery === undefined) continue;

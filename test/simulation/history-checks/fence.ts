@@ -8,6 +8,7 @@ import {
   mayBeRecalled,
   mayHaveEnded,
   name,
+  SETTLE_KINDS,
   type Settlement,
   type TaskFacts,
 } from './facts.ts';
@@ -81,6 +82,19 @@ export function lostForGood(facts: Facts): readonly string[] {
     const first = facts.leases.get(id)?.settlements.find(({ ending, ok }) => ending && ok !== false);
     if (first?.ok !== true || first.call.began.at < call.ended!.at) return [];
     return [`Q3: ${name(call)} reported the lease ${id} as lost, and then ${name(first.call)} settled it`];
+  });
+}
+
+/** The server must refuse each report with a lease id that no lease call has returned. */
+export function forgedIsRefused(facts: Facts): readonly string[] {
+  return facts.calls('settle').flatMap((call) => {
+    if (call.answer?.kind !== 'ok') return [];
+    const { value } = call.answer;
+    return SETTLE_KINDS.flatMap((kind) =>
+      (call.args[kind] ?? [])
+        .filter(({ leaseId }, index) => value[kind][index]!.ok && !facts.leases.has(leaseId))
+        .map(({ leaseId }) => `Q3: ${kind} in ${name(call)} was accepted with the forged lease id ${leaseId}`),
+    );
   });
 }
 

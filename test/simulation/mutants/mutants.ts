@@ -140,6 +140,14 @@ export const MUTANTS: readonly Mutant[] = [
     'if (row === null) return lost(state, item, row);',
   ),
   one(
+    'forged-ack-accepted',
+    'an ack succeeds if its task does not exist',
+    'if (row?.leaseId !== leaseId) return lost(state, item, row);',
+    `if (row === null && kind === 'ack') return { leaseId: input.leaseId, ok: true };
+    if (row?.leaseId !== leaseId) return lost(state, item, row);`,
+    { seeds: 40 },
+  ),
+  one(
     'contradiction-accepted',
     'an ended lease accepts a different settlement',
     'return isApplied(item, row) ?',
