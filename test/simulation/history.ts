@@ -102,6 +102,13 @@ export interface UnseenLease {
   readonly to: number;
 }
 
+/** Between the simulation times `from` and `to`, a clock was up to `ms` behind an earlier reading of any clock. */
+export interface ClockLag {
+  readonly from: number;
+  readonly to: number;
+  readonly ms: number;
+}
+
 export interface History {
   readonly calls: readonly AnyCall[];
   /** True if the run had no faults. The rules on timing and fairness apply only then. */
@@ -122,6 +129,8 @@ export interface History {
   readonly servers: number;
   /** The maximum difference between the clocks of two servers. */
   readonly clockErrorMs: number;
+  /** The periods in which clocks disagreed. Absent: they may have differed by `clockErrorMs` at any time. */
+  readonly clockLags?: readonly ClockLag[];
   /** The maximum difference between `Moment.clock` and the clock of the topic's owner at the same time. */
   readonly momentErrorMs: number;
   /** The simulation time at which the final drain began. Later faults are only scripted crashes and freezes. */

@@ -286,8 +286,7 @@ export class Phases {
     // Adds `clockErrorMs`, because leases and delays end late after a clock has jumped back. On SQLite, twice the wait
     // is enough: after such a jump, the server's clock runs at half speed.
     const { clockErrorMs } = this.#deployment;
-    const idleMs =
-      DRAIN_IDLE_MS + (scenario.store === 'cassandra' ? clockErrorMs : Math.min(clockErrorMs, DRAIN_IDLE_MS));
+    const idleMs = DRAIN_IDLE_MS + (scenario.store === 'sqlite' && clockErrorMs > 0 ? DRAIN_IDLE_MS : clockErrorMs);
     let lastAt = loop.now;
     const workers = ['last worker 1', 'last worker 2'].map(async (name) => {
       const client = new Client(name, this.#random.fork(), this.#world);

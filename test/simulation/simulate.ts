@@ -105,6 +105,7 @@ async function run(seed: number, scenario: Scenario, random: Random, options: Si
     setup: phases.setup,
     servers: servers.mostWanted,
     clockErrorMs: phases.clockErrorMs,
+    clockLags: deployment.clockLags.periods,
     momentErrorMs: scenario.store === 'sqlite' ? 0 : phases.clockErrorMs,
     quietFrom: phases.quietFrom,
     settings: settingsOf(scenario),

@@ -1,6 +1,7 @@
 /** Rules for delays, attempt numbers, `drained`, and the counts of a topic. */
 import type { TaskState } from '../../../src/api/queue.ts';
 import {
+  clockErrorIn,
   type Delivery,
   type Facts,
   inOrder,
@@ -17,7 +18,6 @@ const UNSETTLED: ReadonlySet<TaskState> = new Set(['ready', 'delayed', 'leased']
 /** No task is delivered before its delay has passed. */
 export function neverEarly(facts: Facts): readonly string[] {
   const violations: string[] = [];
-  const tolerance = facts.history.clockErrorMs;
   const redriven = redrivenTopics(facts);
   for (const task of facts.tasks.values()) {
     if (task.reschedules.length > 0 || redriven.has(task.topic) || wasReplaced(facts, task)) continue;
@@ -26,7 +26,9 @@ export function neverEarly(facts: Facts): readonly string[] {
     const delayMs = accepted?.sent.input.delayMs;
     if (accepted !== undefined && delayMs !== undefined) {
       const due = accepted.call.began.clock + delayMs;
-      const early = deliveries.find(({ claimedAt }) => claimedAt < due - tolerance);
+      const early = deliveries.find(
+        ({ claimedAt, call }) => claimedAt < due - clockErrorIn(facts, accepted.call, call),
+      );
       if (early !== undefined) {
         violations.push(
           `early: ${task.id} was due at ${due}, and handed out at ${early.claimedAt} (${name(early.call)})`,
@@ -41,7 +43,7 @@ export function neverEarly(facts: Facts): readonly string[] {
         back === null ||
         mayBeRecalled(facts, delivery) ||
         isOrderUnknown(facts, delivery, next) ||
-        next.claimedAt >= back.call.began.clock + back.delayMs - tolerance
+        next.claimedAt >= back.call.began.clock + back.delayMs - clockErrorIn(facts, back.call, next.call)
       )
         continue;
       violations.push(

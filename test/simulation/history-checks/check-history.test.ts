@@ -20,6 +20,7 @@ class HistoryBuilder {
   ]);
   readonly unansweredRpcs: UnansweredRpc[] = [];
   readonly unseenLeases: UnseenLease[] = [];
+  clocks: Partial<Pick<History, 'servers' | 'clockErrorMs' | 'clockLags'>> = {};
   calm = true;
   quietFrom = 100_000;
   schedule: History['schedule'] = null;
@@ -116,6 +117,7 @@ class HistoryBuilder {
       servers: 1,
       clockErrorMs: 0,
       momentErrorMs: 0,
+      ...this.clocks,
       quietFrom: this.quietFrom,
       settings: this.settings,
       schedule: this.schedule,
@@ -578,6 +580,28 @@ describe('Q9: limits', () => {
       .lease(10, [{ index: 1 }])
       .lease(20, [{ index: 2 }]);
     expect(story.call('configure', 30, { topic: 't', patch: { maxInFlight: 1 } }, ok(null)).broken()).toEqual([]);
+  });
+});
+
+describe('clocks that differ excuse only their lag at that time', () => {
+  const stories = {
+    early: () => enqueued({ delayMs: 1_000 }).lease(500, [{ index: 1 }]),
+    Q2: () => leased().lease(500, [{ index: 1, attempt: 2 }]),
+    Q9: () => {
+      const story = leased().put(0, 2);
+      story.settings.set('t', { ...story.settings.get('t')!, maxInFlight: 1 });
+      return story.lease(500, [{ index: 2 }]);
+    },
+  };
+  test.each(['early', 'Q2', 'Q9'] as const)('%s: a delivery half a second too soon', (rule) => {
+    const withLag = (at: number, ms: number): readonly string[] => {
+      const story = stories[rule]();
+      story.clocks = { servers: 2, clockErrorMs: 60_000, clockLags: [{ from: at, to: at, ms }] };
+      return story.broken();
+    };
+    expect(withLag(501, 600)).toEqual([]);
+    expect(withLag(501, 400)).toEqual([rule]);
+    expect(withLag(600, 60_000)).toEqual([rule]);
   });
 });
 

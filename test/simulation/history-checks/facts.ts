@@ -224,7 +224,7 @@ export function latestExpiry(delivery: Delivery): number {
 }
 
 /** The earliest possible expiry of a lease, by the server's clock. */
-export function earliestExpiry(delivery: Delivery): number {
+function earliestExpiry(delivery: Delivery): number {
   let until = delivery.task.leaseUntil;
   for (const { kind, ok, until: extended, askedMs } of delivery.settlements) {
     if (kind === 'extend' && ok === true && extended !== null) until = extended;
@@ -300,6 +300,20 @@ export const name = (call: { readonly kind: string; readonly n: number; readonly
 export function tokenOf(payload: unknown): number | null {
   const value: unknown = payload instanceof Uint8Array ? JSON.parse(new TextDecoder().decode(payload)) : payload;
   return typeof value === 'object' && value !== null && 't' in value && typeof value.t === 'number' ? value.t : null;
+}
+
+/** How far clocks may have differed from the start of one call to the end of another. */
+export function clockErrorIn({ history }: Facts, first: Pick<AnyCall, 'began'>, last: Pick<AnyCall, 'ended'>): number {
+  const { clockErrorMs, clockLags } = history;
+  if (clockErrorMs === 0 || clockLags === undefined) return clockErrorMs;
+  const lags = clockLags.filter(({ from, to }) => to >= first.began.at && from <= last.ended!.at);
+  return Math.min(clockErrorMs, Math.max(0, ...lags.map(({ ms }) => ms)));
+}
+
+/** Whether a lease may have expired before a later delivery, by the clock of any server. */
+export function mayHaveExpired(facts: Facts, lease: Delivery, later: Delivery): boolean {
+  const isOneClock = facts.history.servers === 1 && lease.call.server === later.call.server;
+  return earliestExpiry(lease) - (isOneClock ? 0 : clockErrorIn(facts, lease.call, later.call)) <= later.claimedAt;
 }
 
 /** Sorts the deliveries of one task by server time, or by the arrival of their answers if clocks may differ. */

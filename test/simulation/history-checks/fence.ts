@@ -1,12 +1,12 @@
 /** Q2 and Q3: a task has at most one valid lease, and only that lease can settle it. */
 import {
   type Delivery,
-  earliestExpiry,
   type Facts,
   inOrder,
   isOrderUnknown,
   mayBeRecalled,
   mayHaveEnded,
+  mayHaveExpired,
   name,
   SETTLE_KINDS,
   type Settlement,
@@ -32,12 +32,7 @@ export function oneLease(facts: Facts): readonly string[] {
 
 function mayBeOver(facts: Facts, earlier: Delivery, later: Delivery): boolean {
   if (mayBeRecalled(facts, earlier)) return true;
-  if (earliestExpiry(earlier) <= later.claimedAt) return true;
-  // Allows the lease to expire `clockErrorMs` early, because the later lease may come from a clock that is ahead.
-  const isOneClock = facts.history.servers === 1 && earlier.call.server === later.call.server;
-  if (!isOneClock && facts.history.clockErrorMs > 0) {
-    if (earliestExpiry(earlier) - facts.history.clockErrorMs <= later.claimedAt) return true;
-  }
+  if (mayHaveExpired(facts, earlier, later)) return true;
   if (mayHaveEnded(facts, earlier, later)) return true;
   return earlier.settlements.some(
     ({ kind, ok, call }) =>

@@ -5,10 +5,10 @@ import type { AnyCall } from '../history.ts';
 import { prefixOf } from '../scenario.ts';
 import {
   type Delivery,
-  earliestExpiry,
   type Facts,
   mayBeRecalled,
   mayHaveEnded,
+  mayHaveExpired,
   name,
   type Settlement,
 } from './facts.ts';
@@ -117,10 +117,6 @@ function maxElapsed({ history }: Facts, since: AnyCall, at: number, delivery: De
   return spanMs * (1 + MAX_DRIFT);
 }
 
-/** True if times from the servers `a` and `b` are comparable. */
-const comparable = ({ history }: Facts, a: number, b: number): boolean =>
-  history.clockErrorMs === 0 || (history.servers === 1 && a === b);
-
 function inFlight(facts: Facts, topic: string, deliveries: readonly Delivery[]): readonly string[] {
   return deliveries.flatMap((delivery) => {
     const { call } = delivery;
@@ -135,8 +131,8 @@ function inFlight(facts: Facts, topic: string, deliveries: readonly Delivery[]):
 
 /** True if the lease `held` was certainly valid when the delivery `at` was made. */
 export function certainlyLeasedAt(facts: Facts, held: Delivery, at: Delivery): boolean {
-  if (held.call.ended!.at >= at.call.began.at || earliestExpiry(held) <= at.claimedAt) return false;
-  if (!comparable(facts, held.call.server, at.call.server) || mayBeRecalled(facts, held)) return false;
+  if (held.call.ended!.at >= at.call.began.at || mayHaveExpired(facts, held, at) || mayBeRecalled(facts, held))
+    return false;
   const task = facts.task(held.topic, held.task.id);
   const ended = held.settlements.some(
     ({ ending, ok, call }) => ending && ok !== false && call.began.at < at.call.ended!.at,

@@ -4,14 +4,16 @@ import type { MemoryTables } from '../../../src/storage/memory.ts';
 import type { AnyCall, UnansweredRpc, UnseenLease } from '../history.ts';
 import type { Random } from '../random.ts';
 import type { Scenario } from '../scenario.ts';
+import type { ClockLags } from './clock-lags.ts';
 import type { ServerCode, Servers } from './servers.ts';
 
 /** A simulated database with its servers. Each `check…` method returns the violations that it has found. */
 export interface Deployment extends ServerCode {
   /** The rows that are durable. */
   readonly tables: MemoryTables;
-  /** The maximum difference between the clocks of two servers so far. */
+  /** The maximum difference between the clocks of two servers so far. It is 0 only in a run without clock faults. */
   readonly clockErrorMs: number;
+  readonly clockLags: ClockLags;
   /** Injects one fault that only this kind of deployment has. Resolves when that fault has ended. */
   injectFault?(servers: Servers, random: Random): Promise<void>;
   /** Lets the database purge its expired cells and old tombstones. */

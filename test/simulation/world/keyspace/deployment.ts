@@ -16,6 +16,7 @@ import { CommitChecker } from '../../store-checks/commit-checker.ts';
 import { Ledger } from '../../store-checks/ledger.ts';
 import { UnseenAttempts } from '../../store-checks/unseen-attempts.ts';
 import { CASSANDRA_LIMITS } from '../../wide-column/memory-database.ts';
+import { ClockLags } from '../clock-lags.ts';
 import type { DeploymentContext } from '../context.ts';
 import {
   CLOCK_SPREAD_MS,
@@ -49,6 +50,7 @@ const IDLE_TIMERS = 40;
 export class KeyspaceDeployment implements Deployment {
   readonly cassandra: SimulatedCassandra;
   readonly network: Network;
+  readonly clockLags = new ClockLags();
   readonly #context: DeploymentContext;
   readonly #checker = new CommitChecker(() => this.clockErrorMs);
   readonly #ledger: Ledger;
@@ -192,6 +194,8 @@ export class KeyspaceDeployment implements Deployment {
       this.#aheadMs.set(process, aheadMs);
       errors.least = Math.min(errors.least, aheadMs);
       errors.most = Math.max(errors.most, aheadMs);
+      // Also records the true time, because the history has it as `Moment.clock`.
+      for (const one of [this.clockOf(), time]) this.clockLags.read(this.#context.loop.now, one);
       return time;
     };
     return keyspace;

@@ -8,6 +8,7 @@ import type { Random } from '../../random.ts';
 import { type Scenario, topicsOf } from '../../scenario.ts';
 import { CommitChecker } from '../../store-checks/commit-checker.ts';
 import { compareWithRestart } from '../../store-checks/compare-with-restart.ts';
+import { ClockLags } from '../clock-lags.ts';
 import type { DeploymentContext } from '../context.ts';
 import { type Deployment, drawBudgets, leftovers, RETENTION_MS } from '../deployment.ts';
 import type { EventLoop } from '../event-loop.ts';
@@ -26,7 +27,7 @@ interface Running {
 const COMMIT_MS = 1_000;
 
 export class SingleServerDeployment implements Deployment {
-  readonly clockErrorMs: number;
+  readonly clockLags = new ClockLags();
   readonly #loop: EventLoop;
   readonly #faults: Faults;
   readonly #trace: Trace;
@@ -38,7 +39,6 @@ export class SingleServerDeployment implements Deployment {
   #soon = 0;
 
   constructor({ loop, faults, scenario, trace }: DeploymentContext) {
-    this.clockErrorMs = scenario.jumpEveryMs === 0 ? 0 : 60_000;
     this.#loop = loop;
     this.#faults = faults;
     this.#trace = trace;
@@ -49,6 +49,11 @@ export class SingleServerDeployment implements Deployment {
 
   get tables() {
     return this.#database.tables;
+  }
+
+  /** One server runs at a time, and its clock never goes back. So clocks differ only by the lag after a restart. */
+  get clockErrorMs(): number {
+    return this.#scenario.jumpEveryMs === 0 ? 0 : this.clockLags.mostMs + 1;
   }
 
   async boot(process: ServerProcess, log: QueueLogger): Promise<EngineQueue> {
@@ -73,13 +78,14 @@ export class SingleServerDeployment implements Deployment {
     };
     const budgets = drawBudgets(this.#faults.random, this.#scenario);
     const hasRemoteWorkers = this.#faults.random.chance(0.5);
-    const queue = await EngineQueue.start(store, { ...process.environment, ...budgets, hasRemoteWorkers, soon }, log);
+    const env = { ...process.environment, ...budgets, hasRemoteWorkers, soon, now: () => this.clockOf(process) };
+    const queue = await EngineQueue.start(store, env, log);
     if (process.alive) this.#running = { process, queue, store };
     return queue;
   }
 
   clockOf(process: ServerProcess): number {
-    return process.environment.now();
+    return this.clockLags.read(this.#loop.now, process.environment.now());
   }
 
   violations(): readonly string[] {
