@@ -1,5 +1,6 @@
 /** Rules for delays, attempt numbers, `drained`, and the counts of a topic. */
 import type { TaskState } from '../../../src/api/queue.ts';
+import type { Call } from '../history.ts';
 import {
   clockErrorIn,
   type Delivery,
@@ -109,23 +110,56 @@ export function attemptsCount(facts: Facts): readonly string[] {
   return violations;
 }
 
-/** After `drained` returns true, no later lease call gets a task that was enqueued before the `drained` call. */
+/**
+ * `drained` returns true only if no task was unsettled throughout the call. After the final drain, it returns false
+ * only if the listing has an unsettled task.
+ */
 export function drainedIsDrained(facts: Facts): readonly string[] {
-  const redriven = redrivenTopics(facts);
   return facts.calls('drained').flatMap((call) => {
-    if (call.answer?.kind !== 'ok' || !call.answer.value || redriven.has(call.args.topic)) return [];
-    for (const task of facts.tasks.values()) {
-      const accepted = task.attempts.find(({ outcome }) => outcome === 'accepted');
-      if (task.topic !== call.args.topic || accepted === undefined || accepted.call.ended!.at >= call.began.at)
-        continue;
-      const later = task.deliveries.find((delivery) => delivery.call.began.at > call.ended!.at);
-      if (later !== undefined)
-        return [
-          `drained: ${name(call)} returned true for ${task.topic}, and then ${task.id} was handed out (${name(later.call)})`,
-        ];
+    if (call.answer?.kind !== 'ok') return [];
+    const { topic } = call.args;
+    if (!call.answer.value) {
+      const isEmpty = listedAfter(facts, call)?.every((state) => !UNSETTLED.has(state));
+      if (call.began.at < facts.history.quietFrom || !isEmpty) return [];
+      return [`drained: ${name(call)} returned false for ${topic}, though all its tasks were settled`];
     }
-    return [];
+    const open = [...facts.tasks.values()].find((task) => task.topic === topic && wasUnsettled(facts, task, call));
+    return open === undefined
+      ? []
+      : [`drained: ${name(call)} returned true for ${topic}, while ${open.id} was unsettled`];
   });
+}
+
+/** Whether a task certainly existed before a call, and stayed unsettled until after it. */
+function wasUnsettled(facts: Facts, { topic, attempts, deliveries }: TaskFacts, call: Call<'drained'>): boolean {
+  const proofs = [...attempts, ...deliveries];
+  if (!proofs.some((proof) => proof.call.ended!.at < call.began.at)) return false;
+  // A redrive revives a dead letter. A failed redrive may still take effect later.
+  const redrives = facts
+    .calls('redrive')
+    .filter(({ args, answer, ended }) => args.topic === topic && (answer?.kind !== 'ok' || ended!.at > call.began.at));
+  return deliveries.some(
+    (delivery) =>
+      wasLeasedAfter(facts, delivery, call) && redrives.every(({ began }) => began.at > delivery.call.ended!.at),
+  );
+}
+
+/** Whether a lease certainly began after a call had ended, or was still valid then. */
+function wasLeasedAfter(facts: Facts, delivery: Delivery, call: Call<'drained'>): boolean {
+  const { at, clock } = call.ended!;
+  if (delivery.call.began.at > at || delivery.claimedAt > clock + facts.history.clockErrorMs) return true;
+  const late = delivery.settlements.filter((one) => one.ok === true && one.call.began.at > at);
+  // A repeated ack succeeds too. So does a nack or a release of a lease that has ended, which thus proves nothing.
+  const mayBeAcked = delivery.settlements.some((one) => one.kind === 'ack' && one.call.began.at <= at);
+  return late.some(({ kind, ending }) => !ending || (kind === 'ack' && !mayBeAcked));
+}
+
+/** The states in the first full listing of a topic after a call. Null: there is no such listing, or it has failed. */
+function listedAfter(facts: Facts, call: Call<'drained' | 'counts'>): readonly TaskState[] | null {
+  const list = facts
+    .calls('list')
+    .find(({ args, began }) => args.topic === call.args.topic && args.state === null && began.at > call.ended!.at);
+  return list?.answer?.kind === 'ok' ? list.answer.value.map(({ state }) => state) : null;
 }
 
 /**
@@ -136,10 +170,7 @@ export function finalCounts(facts: Facts): readonly string[] {
   return facts.calls('counts').flatMap((call) => {
     if (call.began.at < facts.history.quietFrom || call.answer?.kind !== 'ok') return [];
     const { ready, delayed, leased, dead } = call.answer.value;
-    const list = facts
-      .calls('list')
-      .find(({ args, began }) => args.topic === call.args.topic && args.state === null && began.at > call.ended!.at);
-    const listed = list?.answer?.kind === 'ok' ? list.answer.value.map(({ state }) => state) : null;
+    const listed = listedAfter(facts, call);
     const listedDead = listed?.filter((state) => state === 'dead').length ?? dead;
     const unsettled = listed?.filter((state) => UNSETTLED.has(state)).length ?? 0;
     if (ready + delayed + leased <= unsettled && dead === listedDead) return [];

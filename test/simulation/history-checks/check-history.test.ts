@@ -634,6 +634,25 @@ describe('times and counts', () => {
     story.call('drained', 10, { topic: 't', timeoutMs: 0 }, ok(true)).lease(20, [{ index: 1 }]);
     expect(story.broken()).toEqual(['drained']);
   });
+  const drainedAt = (story: HistoryBuilder, at: number, answer = true): HistoryBuilder =>
+    story.call('drained', at, { topic: 't', timeoutMs: 0 }, ok(answer), 0.5);
+  test.each(['ack', 'extend'] as const)('drained, followed by %s of an earlier lease', (kind) => {
+    expect(drainedAt(leased(), 15).settle(20, kind, 'lease-1-10').broken()).toEqual(['drained']);
+  });
+  test('drained, followed by a repeated ack, passes', () => {
+    expect(drainedAt(acked(), 30).settle(40, 'ack', 'lease-1-10').broken()).toEqual([]);
+  });
+  test.each([
+    [5, ['drained']],
+    [15, []],
+  ])('drained at 10 ms, a redrive at %i ms, and then a delivery', (at, broken) => {
+    const story = drainedAt(enqueued(), 10);
+    story.call('redrive', at, { topic: 't', request: {} }, ok({ redriven: 1, refused: [] }));
+    expect(story.lease(20, [{ index: 1 }]).broken()).toEqual(broken);
+  });
+  test('not drained, though all tasks are settled', () => {
+    expect(drainedAt(whole(), 100_000, false).broken()).toEqual(['drained']);
+  });
   test('counts that do not return to zero', () => {
     const story = whole();
     story.call('counts', 100_000, { topic: 't' }, ok({ ready: 0, delayed: 0, leased: 1, dead: 0 }));

@@ -221,6 +221,12 @@ export const MUTANTS: readonly Mutant[] = [
     'const due = left.filter(({ dueAt }) => dueAt <= now + 300);',
   ),
   one(
+    'drained-while-leased',
+    'a topic counts as drained while workers hold its last tasks',
+    'engine.state.topic(name).unsettled === 0',
+    'engine.state.topic(name).unsettled === engine.state.topic(name).counts().leased',
+  ),
+  one(
     'delayed-asleep',
     'a restart sets no timer for delayed tasks',
     'scheduler.restore(topic); timerReader',
