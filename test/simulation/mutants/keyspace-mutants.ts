@@ -385,6 +385,13 @@ export const KEYSPACE_MUTANTS: readonly Mutant[] = [
     { seeds: 100 },
   ),
   onKeyspace(
+    'grace-from-lease-start',
+    'the grace after a move counts from the start of the lease',
+    'Math.max(restartedAt, takenAt, refusedAt,',
+    'Math.max(restartedAt, Math.min(takenAt, row.leasedAt ?? takenAt), refusedAt,',
+    { seeds: 100 },
+  ),
+  onKeyspace(
     'one-journal-stops-all',
     'one journal without a quorum fails each poll of the servers',
     'together.catch(ignoreNoQuorum)',

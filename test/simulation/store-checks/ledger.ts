@@ -41,6 +41,7 @@ export class Ledger {
   readonly tables = new MemoryTables();
   readonly #checker: CommitChecker;
   readonly #shards: number;
+  readonly #onMoved: (shard: number) => void;
   /** The owner of each shard, by the shard table. */
   readonly #owners = new Map<number, string>();
   /** The timestamp of the last write of each row. */
@@ -50,7 +51,9 @@ export class Ledger {
   /** The time of each journal's last write. `stalledAt` is the end of its last gap of over `RETENTION_MS / 2`. */
   readonly #journals = new Map<string, { readonly writtenAt: number; readonly stalledAt: number }>();
 
-  constructor(checker: CommitChecker, shards: number) {
+  /** @param onMoved runs when a shard gets another owner */
+  constructor(checker: CommitChecker, shards: number, onMoved: (shard: number) => void) {
+    this.#onMoved = onMoved;
     this.#checker = checker;
     this.#shards = shards;
   }
@@ -59,8 +62,11 @@ export class Ledger {
   follow(mutations: readonly ConditionalMutation[], now: number): readonly Change[] {
     const puts = mutations.flatMap((mutation) => (mutation.kind === 'put' ? [mutation.cells] : []));
     const { table } = mutations[0]!;
-    for (const { part, shard, owner } of table === SHARD ? puts : [])
-      if (part === 'all') this.#owners.set(shard as number, owner as string);
+    for (const { part, shard, owner } of table === SHARD ? puts : []) {
+      if (part !== 'all' || this.#owners.get(shard as number) === owner) continue;
+      this.#owners.set(shard as number, owner as string);
+      this.#onMoved(shard as number);
+    }
     if (table !== JOURNAL) return [];
     const [{ server, revision }, body] = puts as [{ server: string; revision: number }, Cells?];
     const { writtenAt, stalledAt } = this.#journals.get(server) ?? { writtenAt: now, stalledAt: 0 };

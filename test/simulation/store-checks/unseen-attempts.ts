@@ -2,13 +2,11 @@
  * An unseen attempt is a lease that expired without ever reaching a worker. It costs the task an attempt. That is a
  * violation, unless a fault hit the owner or the path to the worker. Faults of uninvolved servers are no excuse.
  */
-import { parseHistory } from '../../../src/core/attempt-history.ts';
 import type { Change } from '../../../src/storage/store.ts';
 import type { TaskRow } from '../../../src/storage/tables.ts';
 import { COMPARED_PREFIX } from '../../engine/support/comparison.ts';
 import { BACKLOG_TOPIC } from '../actors/backlog.ts';
 import type { AnyCall, Call, UnseenLease } from '../history.ts';
-import { LEASE_GRACE_MS } from '../world/deployment.ts';
 import { EPOCH, type ServerProcess } from '../world/server-process.ts';
 import { nameOf } from './rows.ts';
 
@@ -32,8 +30,7 @@ const isUnrecorded = (topic: string): boolean => topic === BACKLOG_TOPIC || topi
 
 export class UnseenAttempts {
   readonly #open = new Map<string, Lease>();
-  readonly #ended: (Lease & { readonly next: TaskRow; readonly endedAt: number; readonly endedBy: ServerProcess })[] =
-    [];
+  readonly #ended: (Lease & { readonly next: TaskRow; readonly endedAt: number })[] = [];
   readonly #servers = new Map<number, ServerProcess>();
 
   /**
@@ -47,7 +44,7 @@ export class UnseenAttempts {
       const lease = this.#open.get(nameOf(row));
       if (row.status === 'leased' && row.leaseId === lease?.row.leaseId) continue;
       this.#open.delete(nameOf(row));
-      if (lease !== undefined) this.#ended.push({ ...lease, next: row, endedAt: now, endedBy: owner });
+      if (lease !== undefined) this.#ended.push({ ...lease, next: row, endedAt: now });
       if (row.status === 'leased') this.#open.set(nameOf(row), { row, owner, durableAt: now, epoch: EPOCH + aheadMs });
     }
   }
@@ -57,18 +54,6 @@ export class UnseenAttempts {
     return this.#unseen(leaseCalls)
       .filter((lease) => hasLapsed(lease.row, lease.next) && !this.#isExplained(lease, leaseCalls))
       .map(({ row }) => `attempts: a lease of ${nameOf(row)} for ${row.worker} ran out, but no worker has received it`);
-  }
-
-  /** Reports leases that a new owner expired less than `LEASE_GRACE_MS` after the lease began. */
-  graceViolations(clockErrorMs: number): readonly string[] {
-    return this.#ended.flatMap(({ row, next, owner, endedBy }) => {
-      const last = endedBy === owner ? undefined : parseHistory(next.history).at(-1);
-      if (last?.outcome !== 'lapsed' || last.leasedAt !== row.leasedAt) return [];
-      const ms = last.endedAt - last.leasedAt;
-      return ms < LEASE_GRACE_MS - clockErrorMs
-        ? [`attempts: a new owner ended a lease of ${nameOf(row)} after ${ms} ms`]
-        : [];
-    });
   }
 
   /** The leases that no worker has received, whether they ran out or a server has released them. */

@@ -13,6 +13,7 @@ import type { AnyCall, UnansweredRpc, UnseenLease } from '../../history.ts';
 import type { Random } from '../../random.ts';
 import { topicsOf } from '../../scenario.ts';
 import { CommitChecker } from '../../store-checks/commit-checker.ts';
+import { GraceChecker } from '../../store-checks/grace-checker.ts';
 import { Ledger } from '../../store-checks/ledger.ts';
 import { UnseenAttempts } from '../../store-checks/unseen-attempts.ts';
 import { CASSANDRA_LIMITS } from '../../wide-column/memory-database.ts';
@@ -54,6 +55,7 @@ export class KeyspaceDeployment implements Deployment {
   readonly #context: DeploymentContext;
   readonly #checker = new CommitChecker(() => this.clockErrorMs);
   readonly #ledger: Ledger;
+  readonly #grace: GraceChecker;
   readonly #attempts = new UnseenAttempts();
   readonly #nemesis: Nemesis;
   /** The smallest and the largest error that any server's clock has had. */
@@ -64,7 +66,8 @@ export class KeyspaceDeployment implements Deployment {
   constructor(context: DeploymentContext) {
     const { loop, faults, scenario, trace } = context;
     this.#context = context;
-    this.#ledger = new Ledger(this.#checker, scenario.shards);
+    this.#grace = new GraceChecker(scenario.shards);
+    this.#ledger = new Ledger(this.#checker, scenario.shards, (shard) => this.#grace.moved(shard));
     // Scales the tombstone limit with the page size, so that a small simulation can reach it.
     const tombstones = (pageRows: number): number => TOMBSTONES_PER_ROW * pageRows;
     this.cassandra = new SimulatedCassandra(loop, faults, {
@@ -73,6 +76,7 @@ export class KeyspaceDeployment implements Deployment {
       onApplied: (writer, mutations) => {
         const changes = this.#ledger.follow(mutations, EPOCH + loop.now);
         if (changes.length > 0) trace(() => `server ${writer.id}: commit ${changes.map(describeChange).join(', ')}`);
+        this.#grace.committed(writer, changes);
         this.#attempts.committed(writer, changes, loop.now, this.#aheadMs.get(writer));
       },
     });
@@ -176,7 +180,7 @@ export class KeyspaceDeployment implements Deployment {
       ...this.commitViolations,
       ...this.#nemesis.violations,
       ...this.#attempts.violations(calls),
-      ...this.#attempts.graceViolations(this.clockErrorMs),
+      ...this.#grace.violations,
       ...this.cassandra.data.warnings.slice(0, 1).map((warning) => `Cassandra: ${warning}`),
     ];
   }
@@ -191,6 +195,7 @@ export class KeyspaceDeployment implements Deployment {
     keyspace.clock.now = () => {
       const time = now();
       const aheadMs = time - this.clockOf();
+      this.#grace.clocks.set(process, time);
       this.#aheadMs.set(process, aheadMs);
       errors.least = Math.min(errors.least, aheadMs);
       errors.most = Math.max(errors.most, aheadMs);
