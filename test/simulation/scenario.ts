@@ -321,6 +321,15 @@ export function withOrder(scenario: Scenario, random: Random): Scenario {
   return { ...scenario, topics };
 }
 
+/** Gives some topics a quota of about 7 or 30 tasks. Pass a separate `random`, as for `withOrder`. */
+export function withQuotas(scenario: Scenario, random: Random): Scenario {
+  const topics = scenario.topics.map(({ name, patch }) => ({
+    name,
+    patch: random.chance(0.15) ? { ...patch, maxWaitingBytes: random.pick([1_000, 4_000]) } : patch,
+  }));
+  return { ...scenario, topics };
+}
+
 function drawShares(random: Random): SettingsPatch {
   return {
     ...(random.chance(0.2) ? { weight: random.int(2, 4) } : {}),

@@ -13,7 +13,9 @@ import {
   type StoreKind,
   settingsOf,
   withOrder,
+  withQuotas,
 } from './scenario.ts';
+import { exceededQuotas } from './store-checks/quotas.ts';
 import type { Deployment } from './world/deployment.ts';
 import { EventLoop } from './world/event-loop.ts';
 import { type FaultCounts, Faults, NO_FAULTS, type Trace } from './world/faults.ts';
@@ -53,7 +55,8 @@ const DELAYED_LATE_MS = 2 * DUE_TICK_MS;
 
 export async function simulate(seed: number, options: SimulationOptions = {}): Promise<Report> {
   const random = new Random(seed);
-  const scenario = withOrder(drawScenario(random.fork(), options), new Random(~seed));
+  const separate = new Random(~seed);
+  const scenario = withQuotas(withOrder(drawScenario(random.fork(), options), separate), separate);
   setKnobs(scenario.knobs);
   return run(seed, scenario, random, options).finally(setKnobs);
 }
@@ -134,7 +137,8 @@ function watchStore(world: World, deployment: Deployment, random: Random, over: 
     // After faults have stopped, the final check is enough.
     if (over() || world.quiet || found.length > 0) return;
     const at = loop.now.toFixed(0);
-    found.push(...(await deployment.check()).map((finding) => `at ${at} ms: ${finding}`));
+    const findings = [...exceededQuotas(deployment.tables, scenario), ...(await deployment.check())];
+    found.push(...findings.map((finding) => `at ${at} ms: ${finding}`));
     scheduleCheck();
   };
   const scheduleCheck = (): void => {

@@ -227,6 +227,12 @@ export const MUTANTS: readonly Mutant[] = [
     'engine.state.topic(name).unsettled === engine.state.topic(name).counts().leased',
   ),
   one(
+    'quota-without-new-task',
+    '`maxWaitingBytes` does not count the task that asks for room',
+    'if (bytes + size <= maxWaitingBytes) return null;',
+    'if (bytes <= maxWaitingBytes) return null;',
+  ),
+  one(
     'delayed-asleep',
     'a restart sets no timer for delayed tasks',
     'scheduler.restore(topic); timerReader',
