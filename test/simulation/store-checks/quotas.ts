@@ -22,5 +22,9 @@ export function exceededQuotas(tables: MemoryTables, { topics }: Scenario): read
   });
 }
 
+/** A lower bound of a task's size. On Cassandra, a value that begins with `@` only names chunks, so it counts as 0. */
 const sizeOf = ({ payload, metadata, messageId }: TaskRow): number =>
-  TASK_BYTES + contentBytes(payload) + Buffer.byteLength(`${metadata ?? ''}${messageId ?? ''}`);
+  [payload, metadata].reduce(
+    (sum, value) => sum + (typeof value === 'string' && value.startsWith('@') ? 0 : contentBytes(value)),
+    TASK_BYTES + Buffer.byteLength(messageId ?? ''),
+  );
