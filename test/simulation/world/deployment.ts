@@ -38,9 +38,9 @@ export const RETENTION_MS = 300_000;
 export const LEASE_GRACE_MS = 10_000;
 /**
  * How far the servers' clocks may differ. `checkRecovery` allows more if the clocks of all database nodes have jumped,
- * because servers follow such a jump.
+ * because servers follow such a jump. A server treats an error above two seconds as a jump (`database-clock.ts`).
  */
-export const CLOCK_SPREAD_MS = 5_000;
+export const CLOCK_SPREAD_MS = 2_000;
 /** Longer than the longest `writeBehindMs` that a run can draw. */
 export const WRITE_BEHIND_MS = 5_000;
 
