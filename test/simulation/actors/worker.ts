@@ -75,6 +75,7 @@ export class Worker extends Client {
       extend: 6,
       progress: 6,
       watch: 5,
+      drained: 4,
       release: 5,
       snooze: 3,
       die: 7,
@@ -116,6 +117,10 @@ export class Worker extends Client {
           });
           return ended.map(({ leaseId }) => leaseId);
         });
+        return this.#settleWithRetry(ack);
+      case 'drained':
+        // The ack proves that the topic was not drained.
+        await this.drained(tasks[0]!.topic, 0);
         return this.#settleWithRetry(ack);
       case 'progress':
         for (let times = random.int(1, 3); times > 0; times--) {

@@ -225,6 +225,7 @@ export const MUTANTS: readonly Mutant[] = [
     'a topic counts as drained while workers hold its last tasks',
     'engine.state.topic(name).unsettled === 0',
     'engine.state.topic(name).unsettled === engine.state.topic(name).counts().leased',
+    { seeds: 40 },
   ),
   one(
     'quota-without-new-task',
