@@ -1,5 +1,5 @@
 import type { MemoryTables } from '../../../src/storage/memory.ts';
-import { contentBytes, type TaskRow } from '../../../src/storage/tables.ts';
+import { type Content, contentBytes, type TaskRow } from '../../../src/storage/tables.ts';
 import type { Scenario } from '../scenario.ts';
 
 /** The size of an empty task (docs/settings.md). */
@@ -22,9 +22,11 @@ export function exceededQuotas(tables: MemoryTables, { topics }: Scenario): read
   });
 }
 
-/** A lower bound of a task's size. On Cassandra, a value that begins with `@` only names chunks, so it counts as 0. */
 const sizeOf = ({ payload, metadata, messageId }: TaskRow): number =>
-  [payload, metadata].reduce(
-    (sum, value) => sum + (typeof value === 'string' && value.startsWith('@') ? 0 : contentBytes(value)),
-    TASK_BYTES + Buffer.byteLength(messageId ?? ''),
-  );
+  TASK_BYTES + storedBytes(payload) + storedBytes(metadata) + Buffer.byteLength(messageId ?? '');
+
+/** A lower bound of a value's size. Cassandra stores bytes as `=BASE64`, and a large value as `@NAME` of its chunks. */
+function storedBytes(value: Content | null): number {
+  if (typeof value !== 'string' || !/^[=@]/.test(value)) return contentBytes(value);
+  return value.startsWith('=') ? Buffer.from(value.slice(1), 'base64').length : 0;
+}
