@@ -781,7 +781,8 @@ class Operations(ABC):
         payload: Any JSON value or bytes, at most 1 MiB by default (`EBBMARK_MAX_PAYLOAD_BYTES`). Numbers are 64-bit
             floats: the server refuses an integer beyond 2^53 that would lose digits, and a number beyond ±1.8e308. Send
             such numbers as strings.
-        priority: 0 to 9; 9 is the most urgent. Any integer, if the topic has `bands`. Default: 5.
+        priority: 0 to 9; 9 is the most urgent. Any integer, if the topic has `bands`. Default: 5, or the start of the
+            middle band.
         ttl: The task expires if it is not completed within this long. Default: never.
         metadata: Strings that the worker gets with the task; at most 8 KiB. The queue adds the `traceparent` and
             `tracestate` of the call, unless you set them here.
