@@ -2,8 +2,12 @@
  * A surplus entry of the active index names a topic that has no log in the entry's lane. On Cassandra, a deleted entry comes back if a node has
  * missed the deletion, because the table keeps no tombstones. Each later search would load that topic in vain.
  */
+import { within } from '../../core/runtime.ts';
 import type { ActiveEntry } from '../../storage/indexes.ts';
 import type { ParkingContext } from './context.ts';
+
+/** How long a search waits for the deletions. They then go on alone, so that a slow partition holds up no lease. */
+const WAIT_MS = 100;
 
 /**
  * Deletes the surplus entries among those whose topics the caller has just loaded. It ignores errors, because the next
@@ -23,5 +27,6 @@ export async function deleteSurplus(
     const isListed = topic.logs.some(({ lane }) => lane !== null && lanes & (1 << lane));
     return isListed ? [] : topic.logs.map(({ tier }) => ({ topic: name, tier }));
   });
-  await Promise.allSettled(logs.map((log) => engine.store.checkpoints.reindex(log)));
+  const deletions = logs.map((log) => engine.store.checkpoints.reindex(log));
+  if (deletions.length > 0) await within(engine.env, WAIT_MS, Promise.allSettled(deletions), []);
 }

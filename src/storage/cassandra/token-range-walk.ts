@@ -9,16 +9,22 @@ import { type CheckpointRow, type KeyOf, shardOfRow } from '../tables.ts';
 import type { Keyspace } from './keyspace.ts';
 import { placeOf, rowOf, SETTINGS_TIER } from './partition-layout.ts';
 import type { RowBuffer } from './row-buffer.ts';
+import type { ShardTable } from './shard-table.ts';
 import { wideTableOf } from './wide-tables.ts';
 
 type Key = KeyOf<'checkpoint'>;
 
+interface OwningStore extends Pick<Store, 'read' | 'commit'> {
+  owns(shard: number): boolean;
+  readonly shardTable: Pick<ShardTable, 'releasesOf'>;
+}
+
 export class TokenRangeWalk implements CheckpointWalk {
   readonly #keyspace: Keyspace;
   readonly #buffer: RowBuffer;
-  readonly #store: Pick<Store, 'read' | 'commit' | 'owns'>;
+  readonly #store: OwningStore;
 
-  constructor(keyspace: Keyspace, buffer: RowBuffer, store: Pick<Store, 'read' | 'commit' | 'owns'>) {
+  constructor(keyspace: Keyspace, buffer: RowBuffer, store: OwningStore) {
     this.#keyspace = keyspace;
     this.#buffer = buffer;
     this.#store = store;
@@ -61,11 +67,15 @@ export class TokenRangeWalk implements CheckpointWalk {
    * a fenced server cannot make it.
    */
   reindex(log: Key): Promise<void> {
+    const shard = shardOfRow('checkpoint', log, this.#keyspace.shards);
+    const tenure = (): number | null => (this.#store.owns(shard) ? this.#store.shardTable.releasesOf(shard) : null);
     return this.#buffer.during('checkpoint', [log], async () => {
+      const before = tenure();
       const [stored] = await this.#store.read('checkpoint', [log]);
       const row = (this.#buffer.find('checkpoint', log) ?? stored) as CheckpointRow | null;
-      if (this.#store.owns?.(shardOfRow('checkpoint', log, this.#keyspace.shards)) === false)
-        throw new StoreUnavailableError(`the topic ${log.topic} has another owner`);
+      // If the shard has left and returned during the read, another owner may have changed the row.
+      if (before === null || tenure() !== before)
+        throw new StoreUnavailableError(`the topic ${log.topic} has had another owner`);
       if (row === null) return;
       const committed = this.#store.commit([{ table: 'checkpoint', before: row, after: { ...row } }], []);
       const entry = this.#buffer.entry('checkpoint', log);
