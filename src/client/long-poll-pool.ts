@@ -20,8 +20,8 @@ const SHORTEST_MS = 12;
 export class LongPollPool {
   /** The error of the latest poll that ran out of retries. */
   outage: unknown = null;
-  /** When a poll last got an answer, by `performance.now()`. */
-  answeredAt = Number.NEGATIVE_INFINITY;
+  /** When the line of first polls last moved because of an answer, by `performance.now()`. */
+  firstAnsweredAt = Number.NEGATIVE_INFINITY;
   readonly #longMs: number;
   readonly #long: Semaphore;
   readonly #firstPolls: Semaphore;
@@ -49,8 +49,12 @@ export class LongPollPool {
    */
   take<T>(signal: AbortSignal, isFirst: boolean, wait: (ms: number) => Promise<T>): Promise<T> {
     if (!this.#long.isFull) return this.#long.run(() => wait(this.#longMs), signal);
-    if (isFirst) return this.#firstPolls.run(() => wait(0), signal);
-    return this.#short.run(() => wait(this.#shortMs()), signal);
+    if (!isFirst) return this.#short.run(() => wait(this.#shortMs()), signal);
+    return this.#firstPolls.run(async () => {
+      const answer = await wait(0);
+      this.firstAnsweredAt = performance.now();
+      return answer;
+    }, signal);
   }
 
   /**
@@ -83,18 +87,19 @@ export interface Wait<T> {
 const UNANSWERED = Symbol('unanswered');
 
 /**
- * Polls until an answer ends the wait, or for `forMs`. A wait that stands in line for a connection goes on beyond
- * `forMs` while the line moves, because its task may have ended long ago.
+ * Polls until an answer ends the wait, or for `forMs`. If the wait has no connection by then, its task may have ended
+ * long ago. So it asks once more in the line of first polls, and stays there for as long as that line moves.
  * @returns the last answer
  * @throws the reason of an aborted signal
  */
 export async function pollUntil<T>(context: Context, wait: Wait<T>): Promise<T> {
   const { controller, unlink } = abortedBy(...wait.signals);
   const giveUpAt = performance.now() + Math.max(wait.forMs, ANSWER_MS);
-  const turn: Turn = { answeredAt: null };
+  const turn: Turn = { beganAt: null };
   let timer: NodeJS.Timeout | undefined;
   const giveUpInTime = (): void => {
-    const leftMs = Math.max(giveUpAt, (turn.answeredAt ?? context.polls.answeredAt) + ANSWER_MS) - performance.now();
+    const movedAt = turn.beganAt ?? (wait.forMs > 0 ? Number.NEGATIVE_INFINITY : context.polls.firstAnsweredAt);
+    const leftMs = Math.max(giveUpAt, movedAt + ANSWER_MS) - performance.now();
     if (leftMs > 0) timer = setTimeout(giveUpInTime, Math.min(leftMs, LONGEST_TIMER_MS));
     else controller.abort(UNANSWERED);
   };
@@ -102,17 +107,17 @@ export async function pollUntil<T>(context: Context, wait: Wait<T>): Promise<T> 
   try {
     return await pollInTurns(context, wait, controller.signal, turn);
   } catch (error) {
-    if (controller.signal.reason === UNANSWERED) return wait.unanswered!();
-    throw error;
+    if (controller.signal.reason !== UNANSWERED) throw error;
   } finally {
     clearTimeout(timer);
     unlink();
   }
+  return turn.beganAt === null && wait.forMs > 0 ? pollUntil(context, { ...wait, forMs: 0 }) : wait.unanswered!();
 }
 
 interface Turn {
-  /** The value of `LongPollPool.answeredAt` when the wait got its connection. Null: it has no connection. */
-  answeredAt: number | null;
+  /** When the wait got its connection, by `performance.now()`. Null: it has none. */
+  beganAt: number | null;
 }
 
 async function pollInTurns<T>(
@@ -126,7 +131,7 @@ async function pollInTurns<T>(
     const [queuedAt, earlierOutage] = [performance.now(), polls.outage];
     const { answer, isEarly } = await polls.take(signal, isFirst, async (longestMs) => {
       const askedAt = performance.now();
-      turn.answeredAt = polls.answeredAt;
+      turn.beganAt = askedAt;
       // If another poll ran out of retries while this poll waited for a connection, subtracts that wait from `retryMs`.
       // Otherwise, in an outage, the third poll in line for a connection would fail only after 3 × `retryMs`.
       const outage = polls.outage === earlierOutage ? null : polls.outage;
@@ -145,7 +150,7 @@ async function pollInTurns<T>(
         if (isTransient(error) && !signal.aborted) polls.outage = error;
         throw error;
       });
-      [turn.answeredAt, polls.answeredAt] = [null, performance.now()];
+      turn.beganAt = null;
       return { answer, isEarly: performance.now() - askedAt < ms / 2 };
     });
     if (isOver(answer) || performance.now() >= deadline) return answer;

@@ -112,12 +112,34 @@ describe('1,000 waits of a second', () => {
     expect((await waitAll(() => 50)).outcomes).not.toContain(false);
   });
 
-  test('end in time if the server is silent', async () => {
-    expect(new Set((await waitAll(() => 60_000)).endedAt)).toEqual(new Set([1_000]));
+  test('end within two seconds of their time-out if the server is silent', async () => {
+    const { endedAt } = await waitAll(() => 60_000);
+    expect([endedAt[0], Math.max(...endedAt)]).toEqual([1_000, 3_000]);
   });
 
   test('give up a silent poll, although the others get answers', async () => {
     const { outcomes, endedAt } = await waitAll((index) => (index === 0 ? 60_000 : 50));
     expect([outcomes.lastIndexOf(false), endedAt[0]]).toEqual([0, 1_000]);
   });
+});
+
+test('a wait behind hanging first polls times out, although short polls get answers', async () => {
+  vi.useFakeTimers();
+  const ending = new AbortController();
+  onTestFinished(() => {
+    ending.abort();
+    vi.useRealTimers();
+  });
+  const context = { connection: new Connection(true, () => {}), polls: new LongPollPool(4, 20_000), retryMs: 0 };
+  const wait = (forMs: number, extraMs: number) => {
+    const ask = (ms: number, signal: AbortSignal) => sleep(ms + extraMs, signal).then(() => 'answered');
+    const options = { ask, isOver: () => false, forMs, signals: [ending.signal], unanswered: () => 'unanswered' };
+    return pollUntil(context, options).catch(() => 'aborted');
+  };
+  void times(3, () => wait(60_000, 10));
+  void wait(60_000, 60_000);
+  const outcome = vi.fn();
+  void wait(1_000, 10).then(outcome);
+  await vi.advanceTimersByTimeAsync(2_000);
+  expect(outcome).toHaveBeenCalledWith('unanswered');
 });

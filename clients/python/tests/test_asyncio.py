@@ -429,7 +429,7 @@ def test_waits_find_their_results_although_the_line_outlasts_their_time_outs(
         published = await client.publisher().publish(topic, 1)
         await (await client.subscriber(topic).next_task()).success("done")
         monkeypatch.setattr(Calls, "_send", send_far)
-        assert set(await asyncio.gather(*(published.result(0) for _ in range(400)))) == {"done"}
+        assert set(await asyncio.gather(*(published.result(number % 2) for number in range(400)))) == {"done"}
 
     run(server, body)
 

@@ -57,8 +57,8 @@ class Calls:
         self._bulk_turns = asyncio.Semaphore(_BULK_CALLS)
         self._outage: Exception | None = None
         """The error of the latest poll that ran out of retries."""
-        self._answered_at = -math.inf
-        """When a poll last got an answer, by the loop's clock."""
+        self._first_answered_at = -math.inf
+        """When the line of first polls last moved because of an answer, by the loop's clock."""
 
     def close(self) -> None:
         for call in self._running:
@@ -127,22 +127,24 @@ class Calls:
         loop = self._core.loop
         deadline = math.inf if timeout is None else loop.time() + timeout
         check = Call("GET", path, params, {option: 0})
-        turn_began_after: float | None = None  # The value of `_answered_at` when this wait got a connection.
+        turn_began: float | None = None  # When this wait got its connection. None: it has none.
 
         async def ask(call: Call, waited: float = 0) -> Any:
-            nonlocal turn_began_after
-            turn_began_after = self._answered_at
+            nonlocal turn_began
+            turn_began = loop.time()
             # A retry does not wait. Otherwise a proxy that cuts each long poll would look like an outage.
             answer = await self._send(call, check, waited)
-            turn_began_after, self._answered_at = None, loop.time()
+            turn_began = None
             return answer
 
         async def poll() -> Any:
             # An answer that is ready must not wait behind long polls.
             if self._turns.locked():
                 async with self._turn(self._first_turns) as waited:
-                    if (answer := await ask(check, waited))[until]:
-                        return answer
+                    answer = await ask(check, waited)
+                    self._first_answered_at = loop.time()
+                if answer[until] or loop.time() >= deadline:
+                    return answer if answer[until] else None
             while True:
                 async with self._turn(self._turns) as waited:
                     asked_at = loop.time()
@@ -162,13 +164,16 @@ class Calls:
         try:
             while left > 0 and not polling.done():
                 await asyncio.wait([polling], timeout=left)
-                # A wait that stands in line goes on while the line moves, because its task may have ended long ago.
-                answered_at = self._answered_at if turn_began_after is None else turn_began_after
-                left = answered_at + _ANSWER_SECONDS - loop.time()
-            return polling.result() if polling.done() else None
+                moved_at = turn_began or (-math.inf if timeout > 0 else self._first_answered_at)
+                left = moved_at + _ANSWER_SECONDS - loop.time()
+            if polling.done():
+                return polling.result()
         finally:
             polling.cancel()
             await asyncio.gather(polling, return_exceptions=True)
+        # The task of a wait without a connection may have ended long ago. So the wait asks once more in the line of
+        # first polls, and stays there for as long as that line moves.
+        return await self._poll(path, params, option, until, 0) if turn_began is None and timeout > 0 else None
 
     def _poll_seconds(self) -> float:
         """Long polls take at most half of the connections, so that further waits get their turns."""
