@@ -50,8 +50,9 @@ import { enqueue } from './enqueue.ts';
 
 /** The number of upcoming firings in the description of a schedule. */
 const NEXT = 3;
-/** The pause before a schedule tries again to enqueue into a full store. */
-const FULL_STORE_RETRY_MS = 5_000;
+/** The pause before a schedule tries again to enqueue into a full store or topic. */
+const RETRY_MS = 5_000;
+const MAY_HAVE_ROOM = 'the topic is full, but its tasks may have expired while the schedule was late; will retry';
 
 export async function setSchedule(
   engine: Engine,
@@ -75,11 +76,12 @@ export async function setSchedule(
   const seenAt = optionalInteger(input.ifUpdatedAt, '/ifUpdatedAt', 0, Number.MAX_SAFE_INTEGER);
   const change = (): ScheduleRow => {
     const before = state.get('schedule', { name });
-    if (before === null) engine.memory.checkRoom('new schedules');
     // Keeps the stored `paused` unless the caller sets it. So a deployment that sets its schedules again does not undo
     // an operator's pause.
     const definition = input.paused === undefined && before !== null ? { ...given, paused: before.paused } : given;
     if (before !== null && isSame(before, definition)) return before;
+    // A paused schedule has no timer, and so takes its memory only when it is resumed.
+    if (before === null || (before.paused && !definition.paused)) engine.memory.checkRoom('new schedules');
     if (seenAt !== null && before === null) throw scheduleNotFound(name);
     if (seenAt !== null && before?.updatedAt !== seenAt)
       throw new QueueError('settings-conflict', 'Another call has changed the schedule meanwhile. Try again.');
@@ -191,6 +193,9 @@ async function fireLocked(engine: Engine, name: string, log: QueueLogger): Promi
     }
     // If the store is full, the firings stay due and are retried. Any other refusal, such as a full topic, skips them.
     if (refused?.code === 'store-full') return postpone(engine, row, refused.detail);
+    // Late firings get one retry. After an outage, the task expirer may not have reached the topic yet.
+    if (refused?.code === 'topic-full' && due.times[0]! < now - RETRY_MS && row.refusal !== MAY_HAVE_ROOM)
+      return postpone(engine, row, MAY_HAVE_ROOM);
     const missed = due.missed + refusals.length;
     const fired = await engine.execute(() => {
       // If the schedule has changed meanwhile, the loop runs again. Message ids deduplicate the repeated firings.
@@ -274,7 +279,7 @@ async function postpone(engine: Engine, row: ScheduleRow, detail: string): Promi
     if (same !== null && same.refusal !== detail)
       engine.state.put('schedule', same, changed(same, { refusal: detail }));
   });
-  engine.schedules.set(row.name, engine.env.now() + FULL_STORE_RETRY_MS);
+  engine.schedules.set(row.name, engine.env.now() + RETRY_MS);
 }
 
 /** The state of a schedule after a change of its definition. A new pattern applies from now on, not to past times. */
@@ -298,7 +303,11 @@ function stateAfterChange(
   const nextAt = paused ? null : timetable.next(after);
   // Forgets the last runs if the schedule's topic changes, because a task id is valid only in its own topic.
   const lastTasks = row.topic === topic ? row.lastTasks : '';
-  return { ...stateOf(row), version: row.version + 1, updatedAt: now, firedUpTo, nextAt, lastTasks, refusal: null };
+  // Counts the postponed firings that this change skips.
+  const skipped = row.refusal === null || (keepsTimes && !paused) ? undefined : withDueFirings(row, now)?.due;
+  const missed = row.missed + (skipped === undefined ? 0 : skipped.missed + skipped.times.length);
+  const changes = { updatedAt: now, firedUpTo, nextAt, lastTasks, missed, refusal: null };
+  return { ...stateOf(row), ...changes, version: row.version + 1 };
 }
 
 /** The task of a firing. Its metadata has the name of the schedule and the time of the firing. */
