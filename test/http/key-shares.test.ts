@@ -1,5 +1,6 @@
 /** One API key cannot hold a whole budget, and the server releases everything that a call or a revoked key held (Q10). */
 import { EventEmitter, once } from 'node:events';
+import { createGunzip, type Gunzip, gzipSync } from 'node:zlib';
 import { expect, it, onTestFinished, vi } from 'vitest';
 import type { LeasedTask } from '../../src/api/queue.ts';
 import { KEY_TIME } from '../../src/core/bounds.ts';
@@ -238,4 +239,43 @@ it('admits a request whose estimate exceeds the share while the key has a long p
   expect(answer.status).toBe(200);
   await queue.enqueue('good/t', { payload: 2 });
   await poll;
+});
+
+it('a key pays for leased tasks that the server snoozes instead of sending them', async () => {
+  const { queue, evil, good } = await start({});
+  const payload = times(70_000, (index) => ({ [index]: 0 }));
+  await queue.enqueue(
+    'evil/t',
+    times(8, () => ({ payload, maxAttempts: 2 })),
+  );
+  while ((await queue.lease({ max: 8, worker: 'w' })).length > 0);
+  await queue.endLeases('w');
+  await eventually(() => queue.status().ready === 8);
+  await eventually(async () => {
+    await good.call('/v1/leases', {});
+    const { status, json } = await evil.call('/v1/leases', { max: 8, runsSuspect: true });
+    expect(json.tasks ?? []).toEqual([]);
+    return status === 503;
+  });
+});
+
+it("a key's compressed bodies use one thread at a time", async () => {
+  const { queue, evil, call } = await start({});
+  const prototype: Gunzip = Object.getPrototypeOf(createGunzip());
+  const write = prototype.write as (chunk: Buffer, done: () => void) => boolean;
+  let [running, most] = [0, 0];
+  function writeSlowly(this: Gunzip, chunk: Buffer, done: () => void): boolean {
+    most = Math.max(most, ++running);
+    // Each chunk takes as long as a commit.
+    return write.call(this, chunk, async () => {
+      await queue.enqueue('t', { payload: 1 });
+      running--;
+      done();
+    });
+  }
+  const spy = vi.spyOn(prototype, 'write').mockImplementation(writeSlowly as never);
+  onTestFinished(() => spy.mockRestore());
+  const options = { raw: gzipSync('{}'), headers: { ...evil.headers, 'content-encoding': 'gzip' } };
+  const answers = await Promise.all(times(8, () => call('POST', '/v1/leases', options)));
+  expect([answers.map(({ status }) => status), most]).toEqual([times(8, () => 200), 1]);
 });

@@ -57,7 +57,7 @@ export class Leasing {
     // Snoozes the tasks that one more crash would dead-letter. `runsSuspect` means that the worker runs a task that may
     // crash it. The server cannot leave the snooze to the worker, which often freezes before it dies.
     const atRisk = tasks.filter(isAtRisk);
-    if (atRisk.length > 0) this.#release(caller.queue, atRisk, SUSPECT_SNOOZE_MS);
+    if (atRisk.length > 0) this.#discard(reply, caller.queue, atRisk, SUSPECT_SNOOZE_MS);
     return tasks.filter((task) => !isAtRisk(task));
   }
 
@@ -87,7 +87,7 @@ export class Leasing {
     });
     const excess = this.#budgets.excessOf(tasks.length);
     const kept = tasks.length - excess;
-    if (excess > 0) this.#release(queue, tasks.slice(kept));
+    if (excess > 0) this.#discard(reply, queue, tasks.slice(kept));
     if (excess > 0 && kept === 0) throw this.#budgets.tooManyTasks();
     if (kept > 0) {
       await recheck().catch((error: unknown) => {
@@ -103,6 +103,12 @@ export class Leasing {
     const leases = tasks.map(({ leaseId }) => ({ leaseId }));
     if (leases.length > 0) this.#waits.whenUnsent(reply.raw, () => this.#release(queue, leases));
     return tasks;
+  }
+
+  /** Releases tasks instead of sending them. The key pays for them as for an answer, or it could repeat that for free. */
+  #discard({ request }: FastifyReply, queue: TopicQueue, tasks: readonly LeasedTask[], delayMs = 0): void {
+    request.admission.discards(tasks);
+    this.#release(queue, tasks, delayMs);
   }
 
   /** Releases leased tasks that no worker received. Otherwise they would stay leased until their leases expire. */

@@ -1,7 +1,9 @@
 import type { ServerResponse } from 'node:http';
+import type { LeasedTask } from '../../api/queue.ts';
 import { KEY_TIME } from '../../core/bounds.ts';
 import { QueueError } from '../../core/errors.ts';
 import { countOf, parsedStringBytes, parsingBytes } from '../../core/json.ts';
+import { toWire } from '../../core/wire.ts';
 import type { Budgets, MemoryPool } from './budgets.ts';
 import type { Account, SlotKind } from './key-accounts.ts';
 import type { KeyScheduler } from './key-scheduler.ts';
@@ -301,6 +303,19 @@ export class Admission {
     if (!this.#account.key?.prefixes || json.length <= FREE_PARSING_BYTES) return;
     const parts = countOf(json, '{') + countOf(json, '[') + countOf(json, '":');
     this.#context.keyScheduler.chargeBytes(this.#account, parts * KEY_TIME.partBytes);
+  }
+
+  /** Charges a key with prefixes for leased tasks that the server has parsed, but will not send. */
+  discards(tasks: readonly LeasedTask[]): void {
+    if (!this.#account.key?.prefixes) return;
+    const json = JSON.stringify(tasks.map(toWire));
+    this.serialized(json);
+    this.#context.keyScheduler.chargeBytes(this.#account, json.length);
+  }
+
+  /** Runs the decompression of one chunk of the body, after the key's earlier chunks. */
+  decompresses(work: () => Promise<void>, signal: AbortSignal): Promise<void> {
+    return this.#account.decompressing.run(work, signal);
   }
 
   /** Whether an answer is so large for its request that the server may drop it if memory is short (`FREE_ANSWER`). */

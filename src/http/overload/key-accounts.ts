@@ -47,6 +47,8 @@ export class Account {
     bulk: new Semaphore(SLOTS.bulk),
     other: new Semaphore(SLOTS.other),
   };
+  /** Lets the key decompress one chunk at a time. That runs in Node's thread pool, where no time is charged. */
+  readonly decompressing = new Semaphore(1);
   /** The abort controllers of the key's waiting lease calls. The key scheduler aborts them when it pauses the key. */
   readonly leasePolls = new Set<AbortController>();
   /**

@@ -3,10 +3,11 @@
  * body that JSON.parse would change is refused.
  */
 import { isUtf8 } from 'node:buffer';
-import type { Readable } from 'node:stream';
+import { type Readable, Writable } from 'node:stream';
 import zlib from 'node:zlib';
 import type { FastifyInstance, FastifyRequest } from 'fastify';
 import { QueueError } from '../../core/errors.ts';
+import type { Admission } from '../overload/admission.ts';
 import {
   MAX_DEPTH,
   MAX_ITEMS,
@@ -113,7 +114,34 @@ function readBytes({ raw, admission }: FastifyRequest, done: (error: Error | nul
     const detail = `The decompressed body is more than ${MAX_GROWTH} times as large as what was sent; send it uncompressed, or in parts`;
     throw new QueueError('body-too-large', detail);
   };
-  collect({ raw, admission }, decompressor === null ? raw : raw.pipe(decompressor), admit, done);
+  if (decompressor !== null) raw.pipe(inTurns(decompressor, admission));
+  collect({ raw, admission }, decompressor ?? raw, admit, done);
+}
+
+/**
+ * Makes a stream that feeds a decompressor, one chunk of the API key at a time. A crafted body takes 80 ms of a thread
+ * for each megabyte, so one key could otherwise occupy all threads of the pool (Q10).
+ */
+function inTurns(decompressor: Decompressor, admission: Admission): Writable {
+  const closing = new AbortController();
+  let endWrite = (): void => {};
+  // A failed decompressor never calls back, so its `close` must end the turn.
+  decompressor.once('close', () => {
+    closing.abort();
+    endWrite();
+  });
+  const write = (chunk: Buffer): Promise<void> =>
+    new Promise((resolve) => {
+      endWrite = resolve;
+      decompressor.write(chunk, () => resolve());
+    });
+  return new Writable({
+    write(chunk: Buffer, _encoding, done) {
+      const next = (): void => done();
+      admission.decompresses(() => write(chunk), closing.signal).then(next, next);
+    },
+    final: (done) => void decompressor.end(() => done()),
+  });
 }
 
 /**
