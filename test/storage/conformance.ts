@@ -313,7 +313,7 @@ function fullRows(): { readonly [T in Table]: Rows[T] } {
       lanes: 32,
       timersFrom: 8,
     },
-    prefixWalk: { slot: 1, shard: 7, version: 2, revision: 1, nextTopic: topic },
+    prefixWalk: { slot: 3, shard: 7, version: 2, revision: 1, nextTopic: topic },
     round: { shard: 0, slot: 999, version: 2, selection: '5:crawl/', nextTopic: topic, startedAt: 3, storedAt: 4 },
     scanner: {
       ...{ shard: 0, version: 2, afterTopic: topic, startedAt: 3, lastStartedAt: 4 },

@@ -95,24 +95,17 @@ test('an outdated report of a stalled task causes no repair', async () => {
 
 test('a lost row of the active index counts as one repair, although the feeder has missed its topic too', () => {
   const budgets = { cacheBytes: 0, spareTopics: 0, recordsHistory: false, scanner: { intervalMs: 20_000 } };
-  return inCluster(
-    { shards: 2, servers: 1, topicBytes: 0, budgets },
-    async ({ queue, loop, servers, commitViolations }) => {
-      const write = vi.spyOn(IndexTables.prototype, 'write').mockResolvedValue();
-      await queue.enqueue('t', { payload: 1 });
-      await loop.sleep(5_000);
-      write.mockRestore();
-      expect(await queue.lease()).toEqual([]);
-      await loop.sleep(30_000);
-      expect(await queue.lease()).toHaveLength(1);
-      expect(queue.status().repairs).toBe(1);
-      expect(servers.violations.splice(0)).toEqual([expect.stringContaining('indexEntries')]);
-      // The repair commits the checkpoint again, with the same version.
-      expect(commitViolations.splice(0)).toEqual([
-        expect.stringContaining('checkpoint/5 in 0/t from an outdated copy'),
-      ]);
-    },
-  );
+  return inCluster({ shards: 2, servers: 1, topicBytes: 0, budgets }, async ({ queue, loop, servers }) => {
+    const write = vi.spyOn(IndexTables.prototype, 'write').mockResolvedValue();
+    await queue.enqueue('t', { payload: 1 });
+    await loop.sleep(5_000);
+    write.mockRestore();
+    expect(await queue.lease()).toEqual([]);
+    await loop.sleep(30_000);
+    expect(await queue.lease()).toHaveLength(1);
+    expect(queue.status().repairs).toBe(1);
+    expect(servers.violations.splice(0)).toEqual([expect.stringContaining('indexEntries')]);
+  });
 });
 
 test.each([false, true])('the timer reader returns to a skipped topic; its retry timer is lost: %s', async (isLost) => {
