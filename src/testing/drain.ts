@@ -4,10 +4,12 @@ import { AttemptEndedError } from '../client/attempt-errors.ts';
 import { refusalOf } from '../client/errors.ts';
 import { isError, nackOf } from '../client/nack.ts';
 import type { Task } from '../client/task.ts';
+import { withoutUnits } from '../client/with-units.ts';
 import { LEASE_TASKS, WAIT_MS } from '../core/bounds.ts';
 import { QueueError } from '../core/errors.ts';
 import { optionalInteger } from '../core/numbers.ts';
 import { time } from '../core/text.ts';
+import type { Duration } from '../core/units.ts';
 import { allTopics, unsettledOf } from './listing.ts';
 import { type Pace, Patience } from './pace.ts';
 import { NOT_SETTLED, timedOut } from './timeout-error.ts';
@@ -20,7 +22,8 @@ import { type WaitOptions, waitLimits } from './wait-for.ts';
 export type DrainHandler = (task: DrainTask) => unknown;
 
 /** The task that a drain's handler gets: a leased task, plus three members that mirror the client's `Task`. */
-export type DrainTask = LeasedTask & Pick<Task, 'isLastAttempt' | 'signal'> & { snooze(ms: number): Promise<void> };
+export type DrainTask = LeasedTask &
+  Pick<Task, 'isLastAttempt' | 'signal'> & { snooze(ms: number | Duration): Promise<void> };
 
 export interface DrainOptions extends WaitOptions {
   /** Names, or prefixes that end with `*`. Default: all topics. */
@@ -136,23 +139,16 @@ export class Drain {
 
   async #work(handler: DrainHandler, task: LeasedTask): Promise<void> {
     const { leaseId } = task;
-    let over: AbortController | undefined;
-    const stopWatching = (): void => over?.abort();
-    let signal: AbortSignal | undefined;
-    const watch = (): AbortSignal => {
-      over = new AbortController();
-      return this.#watch(leaseId, over.signal);
-    };
+    const over = new AbortController();
+    const stopWatching = (): void => over.abort();
     let result: JsonValue | undefined;
     try {
       const returned = handler({
         ...task,
         isLastAttempt: task.attempt >= task.maxAttempts,
-        get signal() {
-          signal ??= watch();
-          return signal;
-        },
-        snooze: async (delayMs) => {
+        signal: this.#watch(leaseId, over.signal),
+        snooze: async (ms) => {
+          const { delayMs } = withoutUnits<{ delayMs: number }>({ delayMs: ms });
           stopWatching();
           const [answer] = (await this.#queue.settle({ release: [{ leaseId, delayMs }] })).release;
           if (!answer!.ok) throw refusalOf(answer!);

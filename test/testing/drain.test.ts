@@ -118,6 +118,19 @@ describe('with a handler', () => {
     expect(await queue.taskByMessageId('t', 'one')).toMatchObject({ result: 2, attempt: 2 });
   });
 
+  test('a handler can snooze with a unit, and sees a time-out that came before it read its signal', async ({
+    queue,
+  }) => {
+    await queue.enqueue('t', { payload: 1, maxRunMs: 10_000, maxAttempts: 1 });
+    const seen: unknown[] = [];
+    await queue.drain(async (task) => {
+      if (seen.push(task.attempt) === 1) return task.snooze('5m');
+      await queue.advance(20_000);
+      seen.push(task.signal.reason.code);
+    });
+    expect(seen).toEqual([1, 1, 'timed-out']);
+  });
+
   test('a handler that has lost its lease is waited for all the same', async ({ queue }) => {
     await queue.enqueue('t', { payload: 1 });
     const ended: number[] = [];
