@@ -84,6 +84,7 @@ export class Delivery implements Task, LeaseListener {
   #settledAt: number | null = null;
   #isSettled = false;
   #hasEnded = false;
+  #hasLostLease = false;
   /** The reason of the aborted signal. Null: not aborted. */
   #abort: { readonly reason: unknown } | null = null;
   /** The controller of `signal`. It is created on first use, because it costs more than the rest of this object. */
@@ -149,6 +150,11 @@ export class Delivery implements Task, LeaseListener {
 
   get hasEnded(): boolean {
     return this.#hasEnded;
+  }
+
+  /** Whether a save of progress has found the lease gone. The signal aborts later, when the watcher knows the cause. */
+  get hasLostLease(): boolean {
+    return this.#hasLostLease;
   }
 
   /**
@@ -339,7 +345,9 @@ export class Delivery implements Task, LeaseListener {
       if (!(error instanceof AttemptEndedError) || error.code === 'drained') return saving;
       throw new QueueError('lease-lost', error.message);
     });
-    if (!answer.ok) throw refusalOf(answer);
+    if (answer.ok) return;
+    this.#hasLostLease ||= isLeaseLost(answer.code);
+    throw refusalOf(answer);
   }
 
   #traced(name: SettleName, send: () => Promise<SettleItem>): Promise<SettleItem> {

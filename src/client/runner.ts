@@ -195,7 +195,7 @@ export class Runner {
       };
       const onError = (error: unknown): void => {
         // If a batch handler throws because one attempt has ended, releases the other tasks instead of failing them.
-        if (isEndOfAttempt(error) && tasks.some(({ isOpen }) => !isOpen))
+        if (isEndOfAttempt(error) && tasks.some(({ isOpen, hasLostLease }) => !isOpen || hasLostLease))
           for (const task of tasks) if (task.isOpen) void task.giveBack();
         onReturn(tasks.map(() => ({ error })));
       };

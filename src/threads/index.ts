@@ -62,7 +62,11 @@ export function isolated(module: URL | string, options: IsolatedOptions = {}): I
   const poolSize = optionalInteger(options.size, '/size', 1, LEASE_TASKS) ?? availableParallelism();
   const pool = new Pool(runtime, poolSize);
   const handler = async (task: Task): Promise<unknown> => {
-    const reply = await pool.run({ url, task: dataOf(task) }, task.signal);
+    const reply = await pool.run({ url, task: dataOf(task) }, task.signal).catch((error: unknown) => {
+      // Throws the reason of an abort, not the kill that follows it. A batch then releases its other tasks.
+      task.signal?.throwIfAborted();
+      throw error;
+    });
     if ('result' in reply) return typeof reply.result === 'string' ? JSON.parse(reply.result) : reply.result;
     if ('snooze' in reply) return task.snooze(...reply.snooze);
     throw errorOf(reply.nack);

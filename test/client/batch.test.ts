@@ -121,6 +121,18 @@ it('a cancel aborts only its own task of a batch', async ({ client, queue }) => 
   ]);
 });
 
+it('a save of progress that finds its task cancelled fails no other task', async ({ client, queue }) => {
+  await queue.enqueue('t', tasksOf(2, { maxAttempts: 1 }));
+  // The lease watcher learns nothing, so the save is the first to know.
+  vi.spyOn(queue, 'watchLeases').mockReturnValue(new Promise(() => {}));
+  void client.subscriber('t').runBatch(async (tasks) => {
+    if (tasks.length < 2) return;
+    await queue.cancel('t', tasks[0]!.id);
+    await tasks[0]!.saveProgress(1);
+  });
+  expect((await outcomesIn(queue)).map(([state]) => state)).toEqual(['cancelled', 'done']);
+});
+
 it('a drain does not wait for a batch to fill', async ({ client, queue }) => {
   void client.subscriber('t').runBatch(() => {}, { waitMs: 60_000 });
   await queue.enqueue('t', tasksOf(2));

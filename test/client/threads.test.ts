@@ -97,8 +97,8 @@ it('by default, an abort ends a native call, and the program that the handler ha
   const running = handler({ signal: attempt.signal } as Task);
   const reader = await open(fifo, 'r');
   onTestFinished(() => reader.close());
-  attempt.abort();
-  await expect(running).rejects.toThrow('SIGKILL');
+  attempt.abort(new Error('cancelled'));
+  await expect(running).rejects.toThrow('cancelled');
   // The read ends when no process has the other end open.
   expect(await reader.readFile('utf8')).toBe('');
 });
