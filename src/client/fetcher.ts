@@ -184,8 +184,8 @@ export class Fetcher {
   }
 
   /**
-   * Leases from the topics whose results handlers wait for during a drain. The drain has stopped normal leasing, so
-   * those handlers might otherwise never finish. Never rejects.
+   * Leases tasks during a drain, from the topics in which running handlers await a `result()`. The drain has stopped
+   * normal leasing, so those handlers might otherwise never finish. Never rejects.
    */
   async takeAwaited(max: number): Promise<readonly Delivery[]> {
     const topics = [...topicsAwaitedByDrains()].filter((topic) => this.#subscribesTo(topic)).slice(0, LEASE_TOPICS);

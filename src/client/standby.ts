@@ -52,7 +52,7 @@ let thread: Worker | null = null;
 /** The error handlers of the clients that share the lease-extension thread, by message port. */
 const users = new Map<MessagePort, (error: unknown) => void>();
 
-/** If the thread fails, each of its users reports that. A later client starts a new thread. */
+/** Starts the lease-extension thread. If it fails, its clients get the error. A later client starts a new one. */
 function startThread(): Worker {
   // Clears `execArgv` and NODE_OPTIONS, so that the thread does not load the program's preloaded modules.
   const started = new Worker(PROGRAM, { eval: true, execArgv: [], env: { ...process.env, NODE_OPTIONS: '' } });

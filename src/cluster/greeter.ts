@@ -16,7 +16,7 @@ import type { Server } from '../storage/cassandra/shard-table.ts';
 import type { LinkMonitor } from './link-monitor.ts';
 import { type Peer, type Peers, PeerUnreachableError, SLOW_PEER_MS } from './peer-client.ts';
 
-/** A peer's reply to a greeting: the members that the peer itself failed to greet. Null: its call back failed. */
+/** A peer's reply to a greeting: the members that the peer failed to greet. Null: it could not ping the sender. */
 type Reply = readonly string[] | null;
 
 /**

@@ -219,8 +219,9 @@ export class LeaseFanOut {
         if (await this.#takeFrom(round, source, fromTier)) return;
         if (round.tasks.length > before) leasedFrom.add(source);
       }
-      // Stops if a server may have declined a task of this tier, because it is too large or must not be prefetched.
-      // Less urgent tasks must not overtake it. A call without tasks goes on, unless it only prefetches.
+      // Stops if the servers gave fewer tasks than they counted, so that lower tiers do not overtake the rest. A server
+      // may decline a task that is too large or must not be prefetched.
+      // A call that has no task yet goes on, unless it only prefetches.
       if (round.tasks.length < expected && (round.tasks.length > 0 || isPrefetchOnly(request))) return;
       // Stops if a server has not counted its tasks below this tier, because its count had reached `max`. Going on
       // could skip those tasks and break the priority order.

@@ -208,8 +208,8 @@ export const KNOBS = {
   /** A waiting lease call is *wide* if it needs more searches than this (`lease-waiters.ts`). */
   wideSearches: 30,
   /**
-   * The number of searches that all wide lease calls together get before each commit. Otherwise one event could wake
-   * hundreds of them, and stall the server for seconds (Q10).
+   * The budget of searches for each commit, shared by all wide lease calls. A call needs one search for each topic or
+   * prefix (`searchesOf`). Without the budget, one event could wake hundreds of calls, and stall the server (Q10).
    */
   searchesPerCommit: 5_000,
   /** The number of pages of open tasks that the loader reads at once in a log. */

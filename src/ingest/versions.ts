@@ -42,8 +42,8 @@ function adviceFor({ id, state, records }: InputInfo): string {
 }
 
 /**
- * Returns advice to log with a dead input or a rejected record: a corrected file will store the good records twice.
- * `warnOfEarlierVersions` also warns of this, but misses a corrected file that arrived before the failure.
+ * Returns the advice to log with a dead input or a rejected record. It warns that a corrected file stores the good
+ * records again. `warnOfEarlierVersions` is not enough: it misses a corrected file that arrived before the failure.
  */
 export const versionAdvice = ({ hasVersions }: Settings): { readonly advice?: string } =>
   hasVersions

@@ -207,8 +207,8 @@ export class Worker<R, T> {
   }
 
   /**
-   * Ends a missing input of which nothing is stored. It becomes `done` only in a redrive. Otherwise a later message can
-   * retry it.
+   * Skips a missing input with no stored records. Its state becomes `waiting`, so a later message can retry it. If a
+   * redrive has revived the input, its state becomes `done` instead.
    */
   #skip(work: ActiveInput<R>, err: unknown): void {
     const { log, name } = this.#context;

@@ -54,7 +54,10 @@ export class Outbox<T, W = unknown> {
     this.#database = database;
   }
 
-  /** Creates the tables `ebbmark_outbox` and `ebbmark_done`, if they are missing. */
+  /**
+   * Creates the tables `ebbmark_outbox`, `ebbmark_done` and `ebbmark_relay`, if they are missing. On PostgreSQL, it
+   * also creates the function `ebbmark_publish`.
+   */
   prepare(): Promise<void> {
     return this.#database.prepare();
   }

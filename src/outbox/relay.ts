@@ -78,7 +78,7 @@ export class Relay {
   readonly #passTasks = new AdaptiveLimit(PASS_TASKS);
   /** Topics that refuse tasks for now, for example because they are full. The passes skip them until `#unblockAt`. */
   readonly #blocked = new Set<string>();
-  /** The error codes that the relay has reported for the blocked topics. One report a code avoids a flood. */
+  /** The error codes reported for the blocked topics. Each code is reported only once between two retries. */
   readonly #reportedCodes = new Set<string>();
   #unblockAt = Number.POSITIVE_INFINITY;
   #leadsUntil = 0;

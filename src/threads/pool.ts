@@ -110,7 +110,10 @@ export class Pool {
     });
   }
 
-  /** Fails all tasks, and waits until the members have exited. It does not wait for hung threads. */
+  /**
+   * Fails all tasks, kills the members, and waits until they have exited. A thread in a native call delays this until
+   * the call returns. It does not wait for members that an abort has already removed.
+   */
   async close(): Promise<void> {
     for (const job of this.#waiting) job.reject(new Error('The isolated handler was closed'));
     this.#waiting.clear();

@@ -194,7 +194,7 @@ function Content({
 }) {
   if (base64 === undefined && (value ?? null) === null) return null;
   const compact = base64 ?? JSON.stringify(value);
-  // A long value gets no indentation, which can make deeply nested JSON a hundred times longer.
+  // Indents only short values, because indentation can make deeply nested JSON a hundred times longer.
   const isIndented = base64 === undefined && compact.length <= SHOWN_CHARACTERS;
   const text = isIndented ? JSON.stringify(value, null, 2) : compact;
   return (

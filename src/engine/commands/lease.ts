@@ -389,9 +389,9 @@ function nextTask(engine: Engine, call: Call, log: Log, wanted: number): TaskRow
   const skipped = derived.skipSettled(log);
   const row = log.scanCursor < log.nextId ? taskIn(log, log.scanCursor) : null;
   if (row === undefined) {
-    // After skipping many settled tasks, ends the call so that the scan cursor is committed. A cache miss would roll
-    // the cursor back, and the rerun would need all skipped rows in the cache.
-    // Adding `KNOBS.stepRows` to `call.skipped` makes `isFull` true, which ends the call.
+    // Ends the call if it has skipped many settled tasks, so that the new scan cursor is committed. A cache miss would
+    // instead roll the cursor back, and the rerun would need all skipped rows in the cache.
+    // The call ends because the larger `call.skipped` makes `isFull` true.
     if (retry !== undefined && skipped >= Math.min(KNOBS.stepRows, rowsWithinBytes(log, log.scanCursor - skipped))) {
       call.skipped += KNOBS.stepRows;
       call.cleaned = log.topic;

@@ -105,7 +105,7 @@ export class Leasing {
     return tasks;
   }
 
-  /** Releases tasks instead of sending them. The key pays for them as for an answer, or it could repeat that for free. */
+  /** Releases tasks instead of sending them. A tenant is still charged for the answer, so it cannot lease for free. */
   #discard({ request }: FastifyReply, queue: TopicQueue, tasks: readonly LeasedTask[], delayMs = 0): void {
     request.admission.discards(tasks);
     this.#release(queue, tasks, delayMs);

@@ -85,7 +85,7 @@ class SqliteSink<D extends SqliteDatabase> implements SinkPort<D> {
     try {
       return await isolatedTransaction(this.#database, work);
     } catch (error) {
-      // Blames a foreign key violation at the COMMIT on `write`, because SQLite checks deferred keys only then.
+      // SQLite checks deferred foreign keys only at COMMIT. So a violation there counts as an error of `write`.
       throw codeOf(error) === FOREIGN_KEY && !(error instanceof WriteError) ? new WriteError(error) : error;
     }
   }

@@ -91,7 +91,7 @@ export class TableWriter {
     const writeEntries = () =>
       Promise.all(entries.map((write) => this.#indexes.write(write).then(() => finish([write]))));
     await Promise.all([this.#writeRows(rows, isRetry, finish), isRetry ? null : writeEntries()]);
-    // Limits index retries further. Otherwise those of a hanging partition would take all slots of `IndexTables`.
+    // Retries index writes in a retry slot. Otherwise a hanging partition could take all slots of `IndexTables`.
     if (isRetry && entries.length > 0) await this.#inSlot(entries[0]!, isRetry, writeEntries);
   }
 
