@@ -680,3 +680,76 @@ def test_the_end_of_a_worker_cancels_a_handler_that_has_settled_its_task(
 
     run(server, body)
     assert "the handler" not in caplog.text
+
+
+def test_publish_many_reports_refusals_before_the_error_of_its_iterable(server: Server, topic: str) -> None:
+    def tasks() -> Iterator[NewTask]:
+        yield from (NewTask(topic, 1), NewTask(topic, 2, priority=77))
+        raise OSError("the disk is gone")
+
+    async def body(client: AsyncClient) -> None:
+        refused: list[object] = []
+        with pytest.raises(OSError, match="the disk is gone"):
+            await client.publisher().publish_many(tasks(), on_refused=lambda _, task: refused.append(task.payload))
+        assert refused == [2]
+
+    run(server, body)
+
+
+def test_a_batch_is_cancelled_once_only_its_aborted_task_is_left(server: Server, topic: str) -> None:
+    async def body(client: AsyncClient) -> None:
+        cancelled = asyncio.Event()
+
+        async def handle(tasks: Sequence[AsyncTask]) -> None:
+            await client.cancel(topic, tasks[0].id)
+            await asyncio.to_thread(tasks[0].signal.wait, PATIENCE)
+            try:
+                await tasks[1].success()
+                await asyncio.Future()
+            finally:
+                cancelled.set()
+
+        await client.publisher().publish_many([NewTask(topic, 1), NewTask(topic, 2)])
+        worker = asyncio.create_task(client.subscriber(topic).run_batch(handle, size=2))
+        await asyncio.wait_for(cancelled.wait(), PATIENCE)
+        await client.drain()
+        await worker
+
+    run(server, body)
+
+
+def test_a_completed_task_of_a_batch_stays_settled_beyond_its_time_out(server: Server, topic: str) -> None:
+    async def body(client: AsyncClient) -> None:
+        async def handle(tasks: Sequence[AsyncTask]) -> list[object]:
+            await tasks[0].success()
+            await asyncio.to_thread(tasks[0].signal.wait, PATIENCE)
+            return [None, tasks[0].settled]
+
+        await client.publisher().publish(topic, 1, max_run=2)
+        last = await client.publisher().publish(topic, 2, max_run=60)
+        worker = asyncio.create_task(client.subscriber(topic).run_batch(handle, size=2))
+        assert await last.result(PATIENCE) is True
+        await client.drain()
+        await worker
+
+    run(server, body)
+
+
+@dataclass
+class SlowRow:
+    number: int
+
+    def __post_init__(self) -> None:
+        time.sleep(0.3)
+
+
+def test_the_time_to_rebuild_a_batch_does_not_send_it_back(server: Server, topic: str) -> None:
+    async def body(client: AsyncClient) -> None:
+        published = [await client.publisher().publish(topic, {"number": number}) for number in range(5)]
+        subscriber = client.subscriber(Topic(topic, payload=SlowRow), max_run=4)
+        worker = asyncio.create_task(subscriber.run_batch(lambda tasks: [len(tasks)] * len(tasks), size=5))
+        assert await published[-1].result(PATIENCE) >= 4
+        await client.drain()
+        await worker
+
+    run(server, body)

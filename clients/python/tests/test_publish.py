@@ -297,3 +297,14 @@ def test_a_payload_whose_serializer_fails_is_refused(client: Client, topic: str,
     summary = client.publisher().publish_many(tasks, on_refused=lambda error, _: refused.append(str(error)))
     assert summary == PublishSummary(published=2, refused=1)
     assert refused[0].startswith(f"invalid-input: /payload/file: a value that raises {type(failure).__name__}")
+
+
+def test_publish_many_reports_refusals_before_the_error_of_its_iterable(client: Client, topic: str) -> None:
+    def tasks() -> Iterator[NewTask]:
+        yield from (NewTask(topic, 1), NewTask(topic, 2, priority=77))
+        raise OSError("the disk is gone")
+
+    refused: list[object] = []
+    with pytest.raises(OSError, match="the disk is gone"):
+        client.publisher().publish_many(tasks(), on_refused=lambda _, task: refused.append(task.payload))
+    assert refused == [2]

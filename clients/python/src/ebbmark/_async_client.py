@@ -161,6 +161,9 @@ class AsyncPublisher:
         except Exception:
             for answer in bulk.under_way():
                 await _until_done(answer)
+            bulk.report_refusals()
+            with contextlib.suppress(Exception):
+                await catch_up()
             raise
         finally:
             bulk.close()

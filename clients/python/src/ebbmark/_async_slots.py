@@ -60,6 +60,7 @@ async def run_in_tasks(worker: Worker, handler: BatchHandler) -> None:
         while (slots := worker.supervise()) is not None:
             for slot in slots:
                 start(slot)
+            cancel_handlers()  # A settlement can leave a batch with only aborted tasks.
             await asyncio.wait(running, timeout=TICK_SECONDS, return_when=asyncio.FIRST_COMPLETED)
     except (Exception, asyncio.CancelledError):
         await stop()
@@ -87,7 +88,7 @@ async def _run_once(worker: Worker, slot: Slot, handler: BatchHandler, cancels: 
 
     async def handle() -> BaseException | None:
         """Returns the handler's error. The slot settles it a few turns later, so that a shutdown can come first."""
-        nonlocal fatal
+        nonlocal fatal, tasks
         core = worker.leasing.core
         now = core.loop.time()
         # A drain may have begun while other handlers blocked the loop.
@@ -95,6 +96,9 @@ async def _run_once(worker: Worker, slot: Slot, handler: BatchHandler, cancels: 
         if is_unwanted or any(lease.has_waited_too_long(now) or not lease.claim() for lease in leases):
             for lease in leases:
                 core.engine.submit(worker.leasing.release, lease)
+            return None
+        # Rebuilds the payloads only now, so that this time does not count as a wait for the event loop.
+        if not (tasks := fail_unreadable(tasks)):
             return None
         worker.enter_handler(slot)
         on_subtask_exit(fail)
@@ -135,9 +139,6 @@ async def _run_once(worker: Worker, slot: Slot, handler: BatchHandler, cancels: 
 
     loop = asyncio.get_running_loop()
     slot.tasks, slot.leases = tasks, leases
-    if not (tasks := fail_unreadable(tasks)):
-        worker.leave_handler(slot)
-        return
     ended: asyncio.Future[None] = loop.create_future()
     # A task of its own gives the handler its own context, and its own cancellation.
     handling = loop.create_task(handle())

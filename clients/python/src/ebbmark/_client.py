@@ -159,6 +159,7 @@ class Publisher:
                     answer.exception()
         except Exception:
             concurrent.futures.wait(bulk.under_way())
+            bulk.report_refusals()
             raise
         finally:
             bulk.close()

@@ -85,6 +85,8 @@ class Lease:
         self.is_extending = False
         self.is_settled = False
         """Whether a settlement is on its way, or was accepted."""
+        self.is_accepted = False
+        """Whether the server has accepted the handler's own settlement."""
         self.is_over = False
         """Whether the client has nothing more to do with the task."""
 

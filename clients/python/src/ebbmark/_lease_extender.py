@@ -282,6 +282,7 @@ class LeaseExtender:
             self._end(lease)
             lease.signal._abort(AttemptEndedError(error.code, error.detail))
         elif kind != "progress":
+            lease.is_accepted = error is None and not lease.signal.aborted
             if error is not None and is_refusal(error) and not lease.signal.aborted:
                 # A smaller result may follow, or a failure.
                 lease.is_settled = False

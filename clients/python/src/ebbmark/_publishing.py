@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Mapping
 from concurrent.futures import Future
+from contextlib import suppress
 from dataclasses import dataclass
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, Literal, TypeAlias, TypedDict
@@ -156,6 +157,12 @@ class BulkPublish:
     def under_way(self) -> list[Future[wire.Enqueued]]:
         """The answers to wait for before an error is raised. The end of a `with` block would cancel their tasks."""
         return [item.answer for _, item in self._window]
+
+    def report_refusals(self) -> None:
+        """Passes the remaining refusals to `on_refused`, after the wait for `under_way`. The first error prevails."""
+        for _ in range(len(self._window)):
+            with suppress(Exception):
+                self.blocker()
 
     def _count(self, task: NewTask, answer: Future[wire.Enqueued]) -> None:
         error = answer.exception() or refusal_of(answer.result())

@@ -49,7 +49,7 @@ class LocalSettler:
 
     @property
     def is_settled(self) -> bool:
-        return self._lease.is_settled and not self.signal.aborted
+        return self._lease.is_accepted or (self._lease.is_settled and not self.signal.aborted)
 
     def settle(self, kind: str, fields: bytes) -> Future[None]:
         engine = self._leasing.core.engine
