@@ -284,7 +284,7 @@ export const KNOBS = {
   writeBehindMs: 1_000,
   /** How long the store retries a conditional write while Cassandra is unavailable. The commit then rolls back. */
   giveUpMs: 10_000,
-  /** Backpressure: the server refuses new tasks while the row buffer holds more than this. */
+  /** Backpressure: the server refuses new tasks while the row buffer holds more than this. A small heap lowers it. */
   unwrittenBytes: 64 * MIB,
   /** The maximum number of rows in one batch of writes. */
   batchRows: 100,

@@ -55,3 +55,19 @@ test.each(DOUBTS)('after %s, a server writes to the tables only if it is not fen
   await expect(world.journal.whileOpen(write)).rejects.toThrow(FencedError);
   expect(write).toHaveBeenCalledOnce();
 });
+
+test.each([
+  ['arrives', (appending: Promise<void>) => appending],
+  ['is fenced', (appending: Promise<void>) => expect(appending).rejects.toThrow(FencedError)],
+])('a record that always times out, but %s, is sent only once', async (what, check) => {
+  const { keyspace, data } = await memoryKeyspace();
+  const database = { ...keyspace.database };
+  const journal = await Journal.open({ ...keyspace, database }, Date.now);
+  if (what === 'is fenced') await closeJournal(keyspace, journal.name);
+  const writeIf = vi.spyOn(database, 'writeIf').mockImplementation(async (mutations) => {
+    data.writeIf(mutations);
+    return { kind: 'unknown', error: new Error('timed out') };
+  });
+  await check(journal.append('[]', journal.nextTime(), 0));
+  expect(writeIf).toHaveBeenCalledOnce();
+});

@@ -17,6 +17,8 @@ const RETRY = { backoffMs: 50, maxBackoffMs: 500 };
  * Sends a conditional write, and repeats it until its outcome is certain. That can take as long as an outage.
  * @param wasApplied runs if the database refuses a retry, and reads whether an earlier attempt was applied. Omit it if
  *   the write does no harm when applied late. The call then gives up after `giveUpMs`, even if the outcome is unknown
+ * @param holds runs before each retry of a write with an unknown outcome, and reads whether its condition still holds.
+ *   On a slow link, a large write can time out although it arrives. Blind retries would then block the link for ever
  * @returns whether the database applied the write
  * @throws StoreUnavailableError if it has given up, or if the connection was closed meanwhile
  */
@@ -24,11 +26,13 @@ export async function writeIf(
   { database, runtime }: Connection,
   mutations: readonly ConditionalMutation[],
   wasApplied?: () => Promise<boolean>,
+  holds?: () => Promise<boolean>,
 ): Promise<boolean> {
   const startedAt = runtime.monotonic();
   let isUnknown = false;
   for (let attempt = 1; ; await pause(runtime, backoffMs(attempt++, RETRY, runtime.random()))) {
     try {
+      if (isUnknown && holds !== undefined && !(await holds())) return await wasApplied!();
       const outcome = await database.writeIf(mutations);
       if (outcome.kind !== 'unknown') return outcome.kind === 'applied' || (isUnknown && (await wasApplied!()));
       if (wasApplied === undefined)

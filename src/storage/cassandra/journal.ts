@@ -16,6 +16,7 @@
 import { KNOBS } from '../../core/knobs.ts';
 import { within } from '../../core/runtime.ts';
 import { FencedError, OutcomeUnknownError, PartitionUnavailableError } from '../store.ts';
+import { replayPartBytes } from './buffer-limits.ts';
 import { writeIf } from './conditional.ts';
 import { fromRecord, type Write } from './record.ts';
 import type { Cells, Connection } from './wide-column.ts';
@@ -117,7 +118,7 @@ export class Journal {
     const mutations = record === null ? [header] : [header, { kind: 'put', table: JOURNAL, cells } as const];
     const wasApplied = () => (record === null ? this.#hasRevision(time) : this.#hasRecord(slot, id));
     const sentAt = this.#connection.runtime.wall();
-    const isApplied = await writeIf(this.#connection, mutations, wasApplied);
+    const isApplied = await writeIf(this.#connection, mutations, wasApplied, () => this.#hasRevision(this.#revision));
     if (!isApplied) throw new FencedError(FENCED);
     this.#trustedUntil = sentAt + TRUSTED_MS;
     this.#revision = time;
@@ -263,9 +264,6 @@ export async function readJournal(
     .map(({ slot, bytes }) => ({ slot: slot as number, bytes: bytes as number }));
   return { revision: Number(header?.revision ?? 0), heads };
 }
-
-/** How many bytes of records a failover reads at a time. A whole journal can take hundreds of megabytes (Q10). */
-export const replayPartBytes = (): number => KNOBS.unwrittenBytes / 4;
 
 /**
  * Reads the first records of `unread` from a closed journal, and removes them from that list. It reads as many as fit

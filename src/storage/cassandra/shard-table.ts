@@ -18,6 +18,7 @@ import { FairSemaphore } from '../../core/fair-semaphore.ts';
 import { groupBy } from '../../core/group-by.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { within } from '../../core/runtime.ts';
+import { replayPartBytes } from './buffer-limits.ts';
 import { writeIf } from './conditional.ts';
 import {
   closeJournal,
@@ -27,7 +28,6 @@ import {
   readJournal,
   readLastRevision,
   readRecords,
-  replayPartBytes,
 } from './journal.ts';
 import type { Keyspace } from './keyspace.ts';
 import { shardOfWrite, type Write } from './record.ts';

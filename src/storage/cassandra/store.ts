@@ -31,6 +31,7 @@ import {
   type WriteAhead,
 } from '../store.ts';
 import { type KeyOf, type Rows, shardOfRow, type Table } from '../tables.ts';
+import { maxRetainedBytes, maxUnwrittenBytes } from './buffer-limits.ts';
 import type { Journal } from './journal.ts';
 import type { Keyspace } from './keyspace.ts';
 import { LargeContent } from './large-content.ts';
@@ -42,7 +43,7 @@ import { type Shard, ShardTable } from './shard-table.ts';
 import { TableWriter } from './table-writer.ts';
 import { TokenRangeWalk } from './token-range-walk.ts';
 import { ACTIVE, HEAD_COLUMNS, META, wideTableOf } from './wide-tables.ts';
-import { FLUSH_TIMEOUT_MS, maxRetainedBytes, WriteBehind } from './write-behind.ts';
+import { FLUSH_TIMEOUT_MS, WriteBehind } from './write-behind.ts';
 
 export class CassandraStore implements AuditableStore {
   readonly description: string;
@@ -79,7 +80,7 @@ export class CassandraStore implements AuditableStore {
     this.#commits = new RecordBatcher(runtime, journal, this.#buffer, this.#large, this.#writeBehind, () => {
       // Flushes once the buffer is a quarter full. A few large tasks could fill it before the regular write is due.
       const { bytes, retainedBytes } = this.#buffer;
-      if (bytes > KNOBS.unwrittenBytes / 4 || retainedBytes > maxRetainedBytes() / 4) this.#writeBehind.writeNow();
+      if (bytes > maxUnwrittenBytes() / 4 || retainedBytes > maxRetainedBytes() / 4) this.#writeBehind.writeNow();
       this.#writeBehind.schedule();
     });
   }
@@ -91,7 +92,7 @@ export class CassandraStore implements AuditableStore {
   readonly owns = (shard: number): boolean => this.shardTable.owns(shard);
 
   isFull(): boolean {
-    return this.#buffer.bytes + this.#writeBehind.stalledBytes > KNOBS.unwrittenBytes;
+    return this.#buffer.bytes + this.#writeBehind.stalledBytes > maxUnwrittenBytes();
   }
 
   readonly hasNoRoomFor = ({ table, before, after }: Change): boolean => {

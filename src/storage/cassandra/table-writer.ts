@@ -15,6 +15,7 @@ import { KNOBS } from '../../core/knobs.ts';
 import { piecesOf } from '../pieces.ts';
 import { StoreUnavailableError, type TrimmedRange } from '../store.ts';
 import { expires, type Table } from '../tables.ts';
+import { maxUnwrittenBytes } from './buffer-limits.ts';
 import { batched } from './combine-requests.ts';
 import type { IndexTables } from './index-tables.ts';
 import type { Journal } from './journal.ts';
@@ -160,7 +161,7 @@ export class TableWriter {
     );
     // Limits concurrent writes, because each takes `WRITE_BYTES`, and a journal can name 100,000 partitions (Q10). Each
     // shard has its own share of the limit, so a stalled shard cannot block the others.
-    const concurrency = Math.ceil(KNOBS.unwrittenBytes / WRITE_BYTES / this.#shards);
+    const concurrency = Math.ceil(maxUnwrittenBytes() / WRITE_BYTES / this.#shards);
     const progress = { at: this.#monotonic() };
     await pMap(partitions.values(), (some) => this.#writeWhileProgressing(new Set(some), progress), { concurrency });
   }

@@ -11,6 +11,7 @@ import { KNOBS } from '../../core/knobs.ts';
 import { pause } from '../../core/runtime.ts';
 import { FencedError, StoreUnavailableError } from '../store.ts';
 import { shardOfRow } from '../tables.ts';
+import { maxRetainedBytes } from './buffer-limits.ts';
 import type { Journal } from './journal.ts';
 import type { Keyspace } from './keyspace.ts';
 import type { Write } from './record.ts';
@@ -23,12 +24,6 @@ const TICKS = 4;
 const RETRY = { backoffMs: 100, maxBackoffMs: 2_000 };
 export const FLUSH_TIMEOUT_MS = 10_000;
 const FLUSH_POLL_MS = 10;
-
-/**
- * Reads of tasks wait while `RowBuffer.retainedBytes` exceeds this limit (Q10). New tasks are refused at a lower limit,
- * `KNOBS.unwrittenBytes`. So workers can still lease when publishers are already refused.
- */
-export const maxRetainedBytes = (): number => 1.5 * KNOBS.unwrittenBytes;
 
 export class WriteBehind {
   readonly #keyspace: Keyspace;

@@ -415,7 +415,7 @@ export const KEYSPACE_MUTANTS: readonly Mutant[] = [
   onKeyspace(
     'buffer-unbounded',
     'a server accepts tasks however many rows it cannot write',
-    'return this.#buffer.bytes + this.#writeBehind.stalledBytes > KNOBS.unwrittenBytes;',
+    'return this.#buffer.bytes + this.#writeBehind.stalledBytes > maxUnwrittenBytes();',
     'return false;',
     BY_CONTAINMENT,
   ),

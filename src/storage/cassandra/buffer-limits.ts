@@ -1,0 +1,18 @@
+/** The limits on the memory of rows that are durable in the journal, but not in the tables yet (Q10). */
+import { getHeapStatistics } from 'node:v8';
+import { KNOBS } from '../../core/knobs.ts';
+
+/** A small heap lowers `KNOBS.unwrittenBytes` to this. */
+const HEAP_SHARE_BYTES = Math.floor(getHeapStatistics().heap_size_limit / 8);
+
+/** The store refuses new tasks while the row buffer holds more unwritten bytes than this. */
+export const maxUnwrittenBytes = (): number => Math.min(KNOBS.unwrittenBytes, HEAP_SHARE_BYTES);
+
+/**
+ * Reads of tasks wait while `RowBuffer.retainedBytes` exceeds this limit. It is above `maxUnwrittenBytes`, so workers
+ * can still lease when publishers are already refused.
+ */
+export const maxRetainedBytes = (): number => 1.5 * maxUnwrittenBytes();
+
+/** How many bytes of records a failover reads at a time. A whole journal can take hundreds of megabytes. */
+export const replayPartBytes = (): number => maxUnwrittenBytes() / 4;
