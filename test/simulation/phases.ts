@@ -246,6 +246,7 @@ export class Phases {
       minIntervalMs: random.pick([null, 10]),
       cooldownMs: null,
       rate: null,
+      blockedUntil: null,
       ordered: false,
     };
     await servers.direct((queue) => queue.configure(topic, limits));
