@@ -302,7 +302,13 @@ export class EngineQueue extends QueueBase implements Queue {
 
   async readiness(): Promise<Readiness> {
     if (this.#stopped !== null) return { ready: false, reasons: ['the server is shutting down'] };
-    const reason = await this.#engine.store.ping().then(() => null, reasonOf);
+    const { store, commits } = this.#engine;
+    const check = async (): Promise<null> => {
+      await store.ping();
+      commits.assertNotStalled();
+      return null;
+    };
+    const reason = await check().catch(reasonOf);
     await this.#engine.env.yieldToEventLoop?.();
     return { ready: reason === null, reasons: reason === null ? [] : [`the store does not answer: ${reason}`] };
   }

@@ -19,6 +19,7 @@ import type { Engine } from '../engine.ts';
 import { forAll } from '../state/cache-miss.ts';
 import { prefixesOf } from '../state/prefixes.ts';
 import { damageError } from '../state/state.ts';
+import { untilRoomFor } from './backpressure.ts';
 import { type Checked, check, checkRetry, countResults, enqueueOne, hasNoRoom } from './enqueue.ts';
 import { checksumOf, Receipt, receiptName } from './receipts.ts';
 
@@ -59,6 +60,11 @@ export async function enqueueMany(
     if (item instanceof QueueError) results[index] = refusal(item);
     else items.push(item);
   }
+  if (engine.memory.isOverfull(true))
+    await untilRoomFor(
+      engine,
+      items.map(({ topic }) => topic),
+    );
   // Declared outside the decision, which can run several times and must see the same values each time (see `enqueue`).
   const now = env.now();
   const isRetry = checkRetry(firstTriedAt, now);

@@ -37,6 +37,7 @@ import {
   stateOf,
   tierIn,
 } from '../state/transitions.ts';
+import { untilRoomFor } from './backpressure.ts';
 import { replace } from './replace.ts';
 
 export type Checked = CheckedTask | QueueError;
@@ -78,12 +79,13 @@ export async function enqueue(
   checkFields(options, '', 'the options of enqueue', OPTIONS, 'put it into the task: {"payload": 1, "delayMs": 5000}');
   const key = checkIdempotencyKey(options.idempotencyKey);
   const { state, env } = engine;
+  const copies = copyInput(inputs);
+  if (engine.memory.isOverfull(true)) await untilRoomFor(engine, [name]);
   // The time and the uids must not change when the decision reruns. A large payload is written between two runs, under
   // a key that contains the task's uid and due time.
   const now = env.now();
-  const isFiring = inputs.every((input) => typeof input?.messageId === 'string' && isFiringId(input.messageId));
+  const isFiring = copies.every((input) => typeof input?.messageId === 'string' && isFiringId(input.messageId));
   const isRetry = checkRetry(options.firstTriedAt, now, isFiring ? FIRING_SPAN_MS : RETRY_SPAN_MS);
-  const copies = copyInput(inputs);
   const uids: string[] = [];
   let tasks: readonly Checked[] | undefined;
   let isStoreFull: boolean | undefined;

@@ -32,7 +32,7 @@ const KEY_PREFIX_SETTINGS = { bytes: 1_500_000, share: 1 / 32 };
 /**
  * Memory is overfull when topics take these multiples of their budget. Eviction runs only after commits. So if commits
  * fail while memory is overfull, the engine refuses to load more topics. Background jobs (`skippable`) are refused
- * first, which leaves room for calls (`needed`).
+ * first, which leaves room for calls (`needed`). Enqueues wait from the lower limit on (`commands/backpressure.ts`).
  */
 const OVERFULL_SHARE = { skippable: 1.25, needed: 1.5 };
 /** The memory of a schedule's timer and name. */

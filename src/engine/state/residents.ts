@@ -12,6 +12,7 @@
  * | pinned  | those with leases, and active quarantined ones     | never                                       |
  */
 
+import { KNOBS } from '../../core/knobs.ts';
 import { LinkedList } from '../util/linked-list.ts';
 import { NameIndex } from './name-index.ts';
 import { Prefixes } from './prefixes.ts';
@@ -40,6 +41,9 @@ export interface EvictionEvents {
   mayEvict(topic: Topic, mayWrite: boolean): 'yes' | 'soon' | 'no';
   onEvicted(topic: Topic): void;
 }
+
+/** How many topics an eviction has passed over, by the answer of `mayEvict`. */
+type Kept = Readonly<Record<'no' | 'soon', number>>;
 
 export class Residents {
   readonly topics = new NameIndex();
@@ -112,9 +116,11 @@ export class Residents {
    * @param oldestInFlight the first commit that is not durable yet, or null. Topics that have changed in it or later
    * stay resident, because a rollback would need them
    * @param mayWrite whether eviction may start a commit. Pass false after a refused commit, to avoid a loop of refusals
-   * @param maxKept the walk of a group ends after this many topics that cannot be evicted at once
+   * @param isFailing whether commits fail. Topics that need a commit before their eviction then count as staying
    */
-  evict(oldestInFlight: number | null, mayWrite: boolean, maxKept: number): void {
+  evict(oldestInFlight: number | null, mayWrite: boolean, isFailing: boolean): void {
+    // The walk of a group ends after `KNOBS.stepRows` topics that stay. Checking all after each commit would be slow.
+    const mayGoOn = ({ no, soon }: Kept): boolean => no + (isFailing ? soon : 0) < KNOBS.stepRows;
     const { spare, used, leaving } = this.#groups;
     this.cache.breakLargePins();
     const durable = oldestInFlight === null ? this.cache.commits : oldestInFlight - 1;
@@ -122,9 +128,9 @@ export class Residents {
     this.#evictFrom(leaving, upTo, mayWrite, () => true);
     const { spareTopics, topicBytes } = this.limits;
     const hasSurplus = (): boolean => spare.size > spareTopics || spare.bytes > SPARE_SHARE * topicBytes;
-    this.#evictFrom(spare, upTo, mayWrite, (kept) => kept < maxKept && this.isOverBudget && hasSurplus());
+    this.#evictFrom(spare, upTo, mayWrite, (kept) => mayGoOn(kept) && this.isOverBudget && hasSurplus());
     for (const group of [used, spare])
-      this.#evictFrom(group, upTo, mayWrite, (kept) => kept < maxKept && this.bytes > topicBytes);
+      this.#evictFrom(group, upTo, mayWrite, (kept) => mayGoOn(kept) && this.bytes > topicBytes);
     this.cache.evict();
   }
 
@@ -132,13 +138,13 @@ export class Residents {
    * Evicts the oldest topics of a group.
    * @param upTo the highest `Topic.lastCommit` that an evicted topic may have
    */
-  #evictFrom({ order }: Group, upTo: number, mayWrite: boolean, isNeeded: (kept: number) => boolean): void {
-    let kept = 0;
+  #evictFrom({ order }: Group, upTo: number, mayWrite: boolean, isNeeded: (kept: Kept) => boolean): void {
+    const kept = { no: 0, soon: 0 };
     for (let topic = order.oldest; topic !== null && topic.lastCommit <= upTo && isNeeded(kept); topic = order.oldest) {
       const answer = topic.isHandedOver ? 'yes' : this.#on.mayEvict(topic, mayWrite);
       if (answer === 'yes') this.#evict(topic);
       else {
-        kept++;
+        kept[answer]++;
         topic.lastCommit = this.cache.commits + 1;
         this.#move(topic, answer === 'soon' ? 'leaving' : 'used');
       }

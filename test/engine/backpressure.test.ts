@@ -1,0 +1,44 @@
+/** A server that cannot keep up slows its publishers down, and says so (Q10). */
+import { expect, onTestFinished, test, vi } from 'vitest';
+import { deferred } from '../../src/engine/util/deferred.ts';
+import { namesOf } from './support/parking.ts';
+import { Server } from './support/server.ts';
+
+test.each(['enqueue', 'enqueueMany'])('%s waits while topics with due work overfill the memory', async (method) => {
+  // Time passes during each call, so a task with a delay of 1 ms is due before its topic can be evicted.
+  let lead = 0;
+  const server: Server = new Server();
+  const queue = await server.start({ topicBytes: 256 * 1024, now: () => server.clock.now + lead++ });
+  const [readRange, promoting] = [server.store.readRange.bind(server.store), deferred<void>()];
+  server.store.readRange = async (table, ...rest) => {
+    if (table === 'delayed') await promoting.promise;
+    return readRange(table, ...rest);
+  };
+  const task = { payload: 1, delayMs: 1 };
+  const publishing = (async () => {
+    for (const topic of namesOf('t', 600))
+      await (method === 'enqueue' ? queue.enqueue(topic, task) : queue.enqueueMany([{ topic, ...task }]));
+  })();
+  const onEnd = vi.fn();
+  void publishing.then(onEnd);
+  for (let turn = 0; turn < 1_500; turn++) await server.pass(1);
+  expect(queue.status().residentTopics).toBeLessThan(400);
+  promoting.resolve();
+  while (onEnd.mock.calls.length === 0) await Promise.race([server.pass(10), publishing]);
+  expect(queue.status().enqueued).toBe(600);
+});
+
+test('a server that refuses all calls behind a stalled commit is not ready, although its store answers', async () => {
+  const [server, stall] = [new Server(), deferred<void>()];
+  const store = server.openStore({ shards: 2 });
+  const queue = await server.startOn(store, { scanner: false });
+  onTestFinished(() => queue.stop());
+  const commit = store.commit.bind(store);
+  store.commit = (...args) => stall.promise.then(() => commit(...args));
+  void queue.enqueue('t', { payload: 1 }).catch(() => {});
+  for (let second = 0; second < 30; second++) await server.pass(1_000);
+  expect(await queue.readiness()).toMatchObject({ ready: false, reasons: [expect.stringContaining('no answer')] });
+  stall.resolve();
+  await server.settle();
+  expect((await queue.readiness()).ready).toBe(true);
+});
