@@ -69,6 +69,11 @@ export interface OpenOptions {
   readonly environment?: Environment;
 }
 
+/** A burst of new topics has killed servers with a heap of 96 MiB, but not those with this one. */
+const LEAST_CASSANDRA_HEAP_BYTES = 256 * 1024 * 1024;
+const SMALL_HEAP =
+  'found too small a heap for a queue on Cassandra; it may run out of memory under load. Set NODE_OPTIONS=--max-old-space-size=256 or more';
+
 const OPEN_FIELDS: ReadonlySet<string> = new Set<keyof OpenOptions>([
   'store',
   'cassandra',
@@ -135,7 +140,8 @@ export async function openLocalQueue(options: OpenOptions): Promise<EngineQueue 
   const maxBytes = optionalInteger(options.maxStoreBytes, 'maxStoreBytes', MAX_STORE_BYTES.min, MAX_STORE_BYTES.max);
   const [least, most] = [MAX_PAYLOAD_BYTES.min, MAX_PAYLOAD_BYTES.max];
   const maxPayloadBytes = optionalInteger(options.maxPayloadBytes, 'maxPayloadBytes', least, most);
-  const memory = memoryLimitsOf(getHeapStatistics().heap_size_limit);
+  const heapBytes = getHeapStatistics().heap_size_limit;
+  const memory = memoryLimitsOf(heapBytes);
   const context = {
     ...environment,
     ...memory,
@@ -148,6 +154,7 @@ export async function openLocalQueue(options: OpenOptions): Promise<EngineQueue 
     if (maxBytes !== null) {
       throw invalid('maxStoreBytes', maxBytes, 'supported by this store: only SQLite stores have a limit', 'none');
     }
+    if (heapBytes < LEAST_CASSANDRA_HEAP_BYTES) log.warn({ heapBytes }, SMALL_HEAP);
     const [{ openKeyspace }, { ClusterQueue }, { HttpTransport }] = await Promise.all([
       cassandraDriver(),
       import('./cluster/queue.ts'),

@@ -64,7 +64,11 @@ const timing = {
 /** The fields of a task that a schedule can set too. */
 export const taskContent = {
   payload: Payload,
-  priority: Optional(Priority('0 to 9; 9 is the most urgent. Any integer, if the topic has `bands`. Default: 5, or the start of the middle band.')),
+  priority: Optional(
+    Priority(
+      '0 to 9; 9 is the most urgent. Any integer, if the topic has `bands`. Default: 5, or the start of the middle band.',
+    ),
+  ),
   ttlMs: Optional(
     Within(
       { min: 1, max: DELAY_MS.max },
