@@ -492,7 +492,10 @@ export class Engine {
       this.scheduler.waiters.wakeAll();
     }
     const { residents } = this.state;
-    residents.evict(this.commits.oldestInFlight, true, this.commits.isFailing);
+    // While commits fail, gives up after finding `KNOBS.stepRows` topics that cannot be evicted. Many topics need a
+    // commit before their eviction, and checking all of them each time would be slow.
+    const maxKept = this.commits.isFailing ? KNOBS.stepRows : Number.POSITIVE_INFINITY;
+    residents.evict(this.commits.oldestInFlight, true, maxKept);
     // Running calls pin their rows, which can keep memory over budget. In that case, requests a commit when the oldest
     // pin ends. The commit triggers another eviction.
     const pin = residents.isOverBudget ? residents.cache.oldestPin : undefined;
@@ -502,7 +505,7 @@ export class Engine {
   #onRolledBack(error: unknown, wasLate: boolean): void {
     if (error instanceof FencedError) this.stop();
     // Evicts after a refused commit too. Otherwise the topics that failing calls load would fill the heap (Q10).
-    else if (this.commits.inFlight === 0) this.state.residents.evict(null, false, true);
+    else if (this.commits.inFlight === 0) this.state.residents.evict(null, false, KNOBS.stepRows);
     if (this.commits.isRemote) this.leaseGrace.afterOutage();
     if (wasLate) this.scheduler.waiters.wakeAll();
     // Schedules a new commit for the woken calls, because the rollback has cancelled the one that would have served

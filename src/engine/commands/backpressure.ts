@@ -18,6 +18,7 @@ export async function untilRoomFor(engine: Engine, names: readonly string[]): Pr
   const { state, memory, commits, env, steps } = engine;
   const deadline = env.monotonic() + LONGEST_WAIT_MS;
   while (memory.isOverfull(true) && !names.every((name) => state.topics.has(name))) {
+    if (engine.scheduler.waiters.isStopped) throw new QueueError('shutting-down');
     if (env.monotonic() > deadline)
       throw new QueueError('busy', 'Topics with due work fill the memory of the server; try again in a moment');
     // Eviction runs only after commits.

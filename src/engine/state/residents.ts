@@ -8,6 +8,7 @@
  * | ------- | -------------------------------------------------- | ------------------------------------------- |
  * | spare   | idle ones, and parked ones (see `Topic.isParked`)  | above `spareTopics`, or above `topicBytes`  |
  * | used    | other active ones                                  | above `topicBytes`, after most spare topics |
+ * | due     | those that an eviction has found to have due work  | as `used` ones, after their next change     |
  * | leaving | those whose index entries the next commit corrects | after that commit                           |
  * | pinned  | those with leases, and active quarantined ones     | never                                       |
  */
@@ -42,9 +43,6 @@ export interface EvictionEvents {
   onEvicted(topic: Topic): void;
 }
 
-/** How many topics an eviction has passed over, by the answer of `mayEvict`. */
-type Kept = Readonly<Record<'no' | 'soon', number>>;
-
 export class Residents {
   readonly topics = new NameIndex();
   readonly prefixes: Prefixes;
@@ -55,7 +53,13 @@ export class Residents {
    * were read may be outdated.
    */
   handovers = 0;
-  readonly #groups = { spare: new Group(), used: new Group(), leaving: new Group(), pinned: new Group() };
+  readonly #groups = {
+    spare: new Group(),
+    used: new Group(),
+    due: new Group(),
+    leaving: new Group(),
+    pinned: new Group(),
+  };
   readonly #on: EvictionEvents;
 
   constructor(limits: ResidentLimits, on: EvictionEvents) {
@@ -69,8 +73,8 @@ export class Residents {
    * The estimated memory of the resident topics and their prefixes. It excludes cached rows and the group `leaving`.
    */
   get bytes(): number {
-    const { spare, used, pinned } = this.#groups;
-    return spare.bytes + used.bytes + pinned.bytes + this.prefixes.bytes;
+    const { spare, used, due, pinned } = this.#groups;
+    return spare.bytes + used.bytes + due.bytes + pinned.bytes + this.prefixes.bytes;
   }
 
   get leavingBytes(): number {
@@ -116,21 +120,21 @@ export class Residents {
    * @param oldestInFlight the first commit that is not durable yet, or null. Topics that have changed in it or later
    * stay resident, because a rollback would need them
    * @param mayWrite whether eviction may start a commit. Pass false after a refused commit, to avoid a loop of refusals
-   * @param isFailing whether commits fail. Topics that need a commit before their eviction then count as staying
+   * @param maxKept the walk of a group ends after this many topics that cannot be evicted at once
    */
-  evict(oldestInFlight: number | null, mayWrite: boolean, isFailing: boolean): void {
-    // The walk of a group ends after `KNOBS.stepRows` topics that stay. Checking all after each commit would be slow.
-    const mayGoOn = ({ no, soon }: Kept): boolean => no + (isFailing ? soon : 0) < KNOBS.stepRows;
-    const { spare, used, leaving } = this.#groups;
+  evict(oldestInFlight: number | null, mayWrite: boolean, maxKept: number): void {
+    const { spare, used, due, leaving } = this.#groups;
     this.cache.breakLargePins();
     const durable = oldestInFlight === null ? this.cache.commits : oldestInFlight - 1;
     const upTo = Math.min(durable, this.cache.oldestPin?.commits ?? durable);
     this.#evictFrom(leaving, upTo, mayWrite, () => true);
     const { spareTopics, topicBytes } = this.limits;
     const hasSurplus = (): boolean => spare.size > spareTopics || spare.bytes > SPARE_SHARE * topicBytes;
-    this.#evictFrom(spare, upTo, mayWrite, (kept) => mayGoOn(kept) && this.isOverBudget && hasSurplus());
+    this.#evictFrom(spare, upTo, mayWrite, (kept) => kept < maxKept && this.isOverBudget && hasSurplus());
     for (const group of [used, spare])
-      this.#evictFrom(group, upTo, mayWrite, (kept) => mayGoOn(kept) && this.bytes > topicBytes);
+      this.#evictFrom(group, upTo, mayWrite, (kept) => kept < maxKept && this.bytes > topicBytes);
+    // Rechecks only a few due topics, because checking all after each commit would be slow. Most leave by a change.
+    this.#evictFrom(due, upTo, mayWrite, (kept) => kept < KNOBS.stepRows && this.bytes > topicBytes);
     this.cache.evict();
   }
 
@@ -138,15 +142,15 @@ export class Residents {
    * Evicts the oldest topics of a group.
    * @param upTo the highest `Topic.lastCommit` that an evicted topic may have
    */
-  #evictFrom({ order }: Group, upTo: number, mayWrite: boolean, isNeeded: (kept: Kept) => boolean): void {
-    const kept = { no: 0, soon: 0 };
+  #evictFrom({ order }: Group, upTo: number, mayWrite: boolean, isNeeded: (kept: number) => boolean): void {
+    let kept = 0;
     for (let topic = order.oldest; topic !== null && topic.lastCommit <= upTo && isNeeded(kept); topic = order.oldest) {
       const answer = topic.isHandedOver ? 'yes' : this.#on.mayEvict(topic, mayWrite);
       if (answer === 'yes') this.#evict(topic);
       else {
-        kept[answer]++;
+        kept++;
         topic.lastCommit = this.cache.commits + 1;
-        this.#move(topic, answer === 'soon' ? 'leaving' : 'used');
+        this.#move(topic, answer === 'soon' ? 'leaving' : mayWrite ? 'due' : 'used');
       }
     }
   }

@@ -167,7 +167,7 @@ export const configOf = (row: TopicRow | null): TopicConfig | null =>
   row === null ? null : { row, layer: new SettingsLayer(row.settings) };
 
 /** The group that decides when a resident topic is evicted. `residents.ts` explains each group. */
-export type ResidentGroup = 'spare' | 'used' | 'leaving' | 'pinned';
+export type ResidentGroup = 'spare' | 'used' | 'due' | 'leaving' | 'pinned';
 
 export class Topic {
   readonly name: string;

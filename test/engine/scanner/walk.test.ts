@@ -435,7 +435,7 @@ test('a repair does not offer a topic that was evicted during an earlier repair'
   const residents = update.mock.contexts[0] as Residents;
   offer.mockImplementationOnce(() => {
     Object.assign(residents.limits, NO_ROOM);
-    residents.evict(null, false, false);
+    residents.evict(null, false, Number.POSITIVE_INFINITY);
   });
   const findings = { tier: 5, stalledIds: [], isCursorStuck: false, isUnindexed: false };
   const rescuing = queue.rescue(['a', 'b'].map((topic) => ({ topic, ...findings })));
