@@ -1,6 +1,7 @@
 import { describe, expect } from 'vitest';
 import type { Queue, TopicTask } from '../../src/api/queue.ts';
 import { RECEIPT_MS } from '../../src/core/bounds.ts';
+import { checksumOf } from '../../src/engine/commands/receipts.ts';
 import { ScopedQueue } from '../../src/http/auth/scoped-queue.ts';
 import { started } from '../engine/support/server.ts';
 import { countIn } from '../storage/sqlite/support.ts';
@@ -121,4 +122,9 @@ test('a full ordered topic refuses the later tasks of a call too; other topics a
   const tasks = [...payloads.map((payload) => ({ topic: 't/full', payload })), { topic: 't/other', payload: 1 }];
   const results = await queue.enqueueMany(tasks, at(0));
   expect(results.map(({ id }) => id !== null)).toEqual([true, false, false, true]);
+});
+
+test('an empty binary payload has one checksum, whichever buffer holds it', () => {
+  const [bare, view] = [new Uint8Array(new ArrayBuffer(0)), new Uint8Array(new ArrayBuffer(1), 1)];
+  expect(checksumOf('t', null, bare)).toBe(checksumOf('t', null, view));
 });

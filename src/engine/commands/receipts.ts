@@ -12,13 +12,11 @@
  *     a gap of a merged receipt           enqueues the task (see `mergeReceipts`)
  *     any other                           refuses the call: a late copy of an older call, or a bug in the producer
  */
-
 import { createHash } from 'node:crypto';
 import { crc32 } from 'node:zlib';
 import { refusal } from '../../api/enqueue-parts.ts';
 import type { EnqueueResult, Producer } from '../../api/queue.ts';
 import { ENQUEUE_TASKS, PRODUCER_ID_CHARACTERS, RECEIPT_MS } from '../../core/bounds.ts';
-import { extendCrc } from '../../core/crc.ts';
 import { type ErrorCode, invalid, QueueError } from '../../core/errors.ts';
 import type { Payload } from '../../core/json.ts';
 import { integer } from '../../core/numbers.ts';
@@ -69,8 +67,11 @@ export function receiptName(producer: Producer, tenant: readonly string[] | unde
  * Returns a task's checksum, which distinguishes a retry from a different task with the same sequence number. Without
  * it, two processes that share a producer id, as after a fork, would lose tasks silently.
  */
-export const checksumOf = (topic: string, messageId: unknown, payload: Payload): number =>
-  extendCrc(crc32(`${topic}\n${String(messageId)}`), payload);
+export function checksumOf(topic: string, messageId: unknown, payload: Payload): number {
+  const head = crc32(`${topic}\n${String(messageId)}`);
+  // For an empty buffer, Node's `crc32` can return 0 instead of `head`.
+  return payload.length === 0 ? head : crc32(payload, head);
+}
 
 /**
  * Merges a producer's receipts from several shards into one that any shard can use. The result can have *gaps*, because

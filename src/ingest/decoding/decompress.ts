@@ -3,12 +3,10 @@
  * decoders only for their contents. Those decoders would stop silently in three places: at zeros between gzip members,
  * after the first zstd frame, and in a truncated zstd frame.
  */
-
 import type { Transform } from 'node:stream';
 import { setImmediate } from 'node:timers/promises';
 import zlib from 'node:zlib';
 import { UnrecoverableError } from '../../client/errors.ts';
-import { extendCrc } from '../../core/crc.ts';
 import { type ByteReader, isLineEnd } from './byte-reader.ts';
 
 const CHUNK_BYTES = 65_536;
@@ -83,7 +81,7 @@ export async function* gunzip(source: ByteReader): AsyncGenerator<Buffer, void> 
     await skipGzipHeader(source);
     let [crc, size] = [0, 0];
     for await (const chunk of inflate(source)) {
-      [crc, size] = [extendCrc(crc, chunk), size + chunk.length];
+      [crc, size] = [zlib.crc32(chunk, crc), size + chunk.length];
       if (head.length < 4) head = Buffer.concat([head, chunk.subarray(0, 4)]);
       lastByte = chunk.at(-1) ?? lastByte;
       yield chunk;

@@ -1,4 +1,4 @@
-import { extendCrc } from '../../core/crc.ts';
+import { crc32 } from 'node:zlib';
 
 /** The most bytes to buffer for `upTo`: twice a record's size limit. No format reads further ahead of its position. */
 const READ_AHEAD_BYTES = 32 * 1024 * 1024;
@@ -21,7 +21,8 @@ export class PrefixChecksum {
     while (this.#offset < offset) {
       const chunk = this.#chunks[0]!;
       const part = chunk.subarray(0, offset - this.#offset);
-      this.#crc = extendCrc(this.#crc, part);
+      // For an empty buffer, Node's `crc32` can return 0.
+      if (part.length > 0) this.#crc = crc32(part, this.#crc);
       this.#offset += part.length;
       if (part.length === chunk.length) this.#chunks.shift();
       else this.#chunks[0] = chunk.subarray(part.length);
