@@ -1,6 +1,6 @@
 /**
- * Backpressure on publishers while topics overfill the memory (Q10). A topic with due work cannot be evicted. Tasks with
- * a short delay or time to live can create such topics faster than the services clear them.
+ * Backpressure on publishers while topics overfill the memory (Q10). A topic with due work cannot be evicted. Tasks
+ * with a short delay or time to live can create such topics faster than the services clear them.
  */
 import { QueueError } from '../../core/errors.ts';
 import { pause } from '../../core/runtime.ts';

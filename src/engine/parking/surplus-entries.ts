@@ -1,6 +1,7 @@
 /**
- * A surplus entry of the active index names a topic that has no log in the entry's lane. On Cassandra, a deleted entry comes back if a node has
- * missed the deletion, because the table keeps no tombstones. Each later search would load that topic in vain.
+ * A surplus entry of the active index names a topic that has no log in the entry's lane. On Cassandra, a deleted entry
+ * comes back if a node has missed the deletion, because the table keeps no tombstones. Each later search would load
+ * that topic in vain.
  */
 import { within } from '../../core/runtime.ts';
 import type { ActiveEntry } from '../../storage/indexes.ts';

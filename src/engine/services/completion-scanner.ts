@@ -184,8 +184,8 @@ export class CompletionScanner implements Service {
   }
 
   /**
-   * Looks for an overdue delayed task before the log's `wakeAt`. On Cassandra, the markers of deleted tasks can fill the
-   * first page. The scanner reads on only if the log has no `wakeAt`, which proves that its tasks are hidden.
+   * Looks for an overdue delayed task before the log's `wakeAt`. On Cassandra, the markers of deleted tasks can fill
+   * the first page. The scanner reads on only if the log has no `wakeAt`, which proves that its tasks are hidden.
    */
   async #readFirstDelayed(log: CheckpointRow): Promise<Findings> {
     const { loader, env } = this.#context.engine;

@@ -257,8 +257,8 @@ function settlePointers(state: State, task: AnyTask, now: number): void {
 }
 
 /**
- * Whether a task has survived a purge that freed message ids, and so keeps its own (Q6). A purge of a prefix first purges
- * each topic, and then raises `generation`. A task enqueued in between survives, but its pointer has the old value.
+ * Whether a task has survived a purge that freed message ids, and so keeps its own (Q6). A purge of a prefix first
+ * purges each topic, and then raises `generation`. A task enqueued in between survives, with the old `generation`.
  */
 const hasSurvived = (topic: Topic, pointer: MessageRow, task: AnyTask | null): boolean =>
   pointer.settledAt === null && pointer.generation < topic.generation && task?.era === topic.era;
