@@ -120,7 +120,9 @@ export function drainedIsDrained(facts: Facts): readonly string[] {
     const { topic } = call.args;
     if (!call.answer.value) {
       const isEmpty = listedAfter(facts, call)?.every((state) => !UNSETTLED.has(state));
-      if (call.began.at < facts.history.quietFrom || !isEmpty) return [];
+      // `quietFrom` is the start of the final drain, which goes on for as long as lease calls follow.
+      const isFinal = facts.calls('lease').every(({ began }) => began.at < call.began.at);
+      if (call.began.at < facts.history.quietFrom || !isFinal || !isEmpty) return [];
       return [`drained: ${name(call)} returned false for ${topic}, though all its tasks were settled`];
     }
     const open = [...facts.tasks.values()].find((task) => task.topic === topic && wasUnsettled(facts, task, call));
