@@ -26,6 +26,7 @@ import { jsonText, type Payload } from '../core/json.ts';
 import { checkSelector, isWellFormed, topicNameFault, utf8Bytes } from '../core/names.ts';
 import { integer, optionalInteger } from '../core/numbers.ts';
 import { defaultPriority, priorityFault } from '../core/priority.ts';
+import { isPrefetchOnly } from '../core/quota.ts';
 import { firingMetadata, type ScheduleDefinition } from '../core/schedule.ts';
 import type { TopicSettings } from '../core/settings.ts';
 import { checkBoolean } from './check-settings.ts';
@@ -306,7 +307,9 @@ export function checkLease(request: LeaseRequest): CheckedLease {
   const waitMs = optionalInteger(request.waitMs, '/waitMs', 0, WAIT_MS) ?? 0;
   // Refuses a long poll that only prefetches (`ahead >= max`). Such a call cannot lease some tasks, for example those
   // of rate-limited topics. Those tasks would stay ready, and wake the call again and again (Q10).
-  if (waitMs > 0 && ahead >= max) throw invalid('/ahead', ahead, `less than max (${max}) in a call that waits`, '0');
+  if (waitMs > 0 && isPrefetchOnly({ ahead, max })) {
+    throw invalid('/ahead', ahead, `less than max (${max}) in a call that waits`, '0');
+  }
   return {
     names: selected === undefined ? null : unique(selected.filter((one) => !one.prefix)),
     prefixes: minimalPrefixes(prefixes),

@@ -8,6 +8,7 @@ import { BlockList, isIP } from 'node:net';
 import type { Duplex } from 'node:stream';
 import { urlToHttpOptions } from 'node:url';
 import { invalid } from '../core/errors.ts';
+import { portOf } from '../core/url.ts';
 
 /** How long a proxy may take to open a tunnel. */
 const TUNNEL_MS = 10_000;
@@ -63,8 +64,7 @@ function isInRange(host: string, network: string, bits: number): boolean {
   return range.check(host, family);
 }
 
-const authorityOf = ({ hostname, port, protocol }: URL): string =>
-  `${hostname}:${port || (protocol === 'https:' ? 443 : 80)}`;
+const authorityOf = (url: URL): string => `${url.hostname}:${portOf(url)}`;
 
 /** The header with the user and password of a proxy's address. */
 export function proxyAuthorization(proxy: URL): Record<string, string> {

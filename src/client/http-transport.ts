@@ -5,6 +5,7 @@ import { type ConnectionOptions, createSecureContext } from 'node:tls';
 import { context, propagation } from '@opentelemetry/api';
 import { invalid } from '../core/errors.ts';
 import { currentTls, type TlsCredentials, type TlsSource } from '../core/tls.ts';
+import { portOf } from '../core/url.ts';
 import { LONGEST_TIMER_MS } from './abort.ts';
 import { ConnectionError } from './errors.ts';
 import { isLoopback, proxyAuthorization, proxyFor, TunnelAgent } from './forward-proxy.ts';
@@ -106,7 +107,7 @@ export class HttpTransport {
       agent: this.#agent,
       protocol: peer.protocol,
       host,
-      port: peer.port === '' ? (isSecure ? 443 : 80) : Number(peer.port),
+      port: portOf(peer),
       ...(relay !== null && { servername: isIP(host) === 0 ? host : '' }),
       ...(url.username === ''
         ? {}

@@ -92,7 +92,7 @@ test('in an outage, queued waits fail with the first ones, and a later wait trie
 });
 
 describe('1,000 waits of a second', () => {
-  /** Runs the waits in virtual time. @returns their outcomes, and when the last one has ended */
+  /** Runs the waits in virtual time. @returns their outcomes, and when each has ended */
   async function waitAll(answerMs: (index: number) => number) {
     vi.useFakeTimers();
     onTestFinished(() => void vi.useRealTimers());

@@ -9,18 +9,9 @@ import type { Servers } from './world/servers.ts';
 export const ROOMY = { topicBytes: 2 ** 30, budgets: { cacheBytes: 2 ** 26, spareTopics: 1_000 } };
 
 /** Builds a story's argument. `running` lists the servers at its start, and `queue` is the first server's queue. */
-function partsOf(loop: EventLoop, servers: Servers, { cassandra, network, commitViolations }: KeyspaceDeployment) {
+function partsOf(loop: EventLoop, servers: Servers, { cassandra, network }: KeyspaceDeployment) {
   const { running } = servers;
-  return {
-    loop,
-    servers,
-    running,
-    queue: running[0]!.queue,
-    network,
-    cassandra,
-    data: cassandra.data,
-    commitViolations,
-  };
+  return { loop, servers, running, queue: running[0]!.queue, network, cassandra, data: cassandra.data };
 }
 
 export type Story<T = void> = (cluster: ReturnType<typeof partsOf>) => Promise<T>;

@@ -8,6 +8,7 @@ import { systemEnvironment } from '../../api/environment.ts';
 import type { Keyring } from '../../api/keys.ts';
 import { MAX_PAYLOAD_BYTES } from '../../core/bounds.ts';
 import { QueueError } from '../../core/errors.ts';
+import { portOf } from '../../core/url.ts';
 import type { HttpLogger } from '../../http/app.ts';
 import { inputShareOf } from '../../http/overload/budgets.ts';
 import { limitsFrom } from '../../http/overload/sizing.ts';
@@ -296,10 +297,7 @@ function addressFailure(error: unknown, { host, port }: ListenAddress, setting: 
 /** Whether the server on this port is the one that has the store open. */
 function isServerOf(store: StoreAddress, port: number): boolean {
   const record = store.kind === 'sqlite' ? readServerRecord(store.path) : null;
-  if (record === null) return false;
-  const url = new URL(record.url);
-  // `URL.port` is empty for the default port of the scheme.
-  return Number(url.port || (url.protocol === 'https:' ? 443 : 80)) === port;
+  return record !== null && portOf(new URL(record.url)) === port;
 }
 
 /** The absolute path of the SQLite file that this start will create, or else null. */

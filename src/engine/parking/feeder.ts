@@ -421,7 +421,8 @@ export class Feeder {
 }
 
 /** Whether a call can use a topic. A call that only prefetches cannot use a topic with limits or `maxRunMs`. */
-const isUsableBy = ({ settings }: Topic, { ahead, max }: Selection): boolean => ahead < max || allowsPrefetch(settings);
+const isUsableBy = ({ settings }: Topic, selection: Selection): boolean =>
+  !isPrefetchOnly(selection) || allowsPrefetch(settings);
 
 const byLastLease = (a: Topic, b: Topic): number => a.leasedAt - b.leasedAt;
 

@@ -129,7 +129,7 @@ class Calls:
         check = Call("GET", path, params, {option: 0})
         turn_began: float | None = None  # When this wait got its connection. None: it has none.
 
-        async def ask(call: Call, waited: float = 0) -> Any:
+        async def ask(call: Call, waited: float) -> Any:
             nonlocal turn_began
             turn_began = loop.time()
             # A retry does not wait. Otherwise a proxy that cuts each long poll would look like an outage.
