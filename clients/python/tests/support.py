@@ -198,7 +198,8 @@ class Proxy:
 
     def cut(self) -> None:
         """Breaks all connections. New ones are accepted."""
-        for one in list(self._sockets):
+        self.silence()  # The server answers a long poll when its side is shut. That answer must not slip through.
+        for one in self._silent:
             _shut(one)
 
     def hold(self) -> None:
