@@ -207,7 +207,8 @@ export class ActiveLease {
     if (!this.#isKept) return;
     this.#extender.keep(this);
     this.cover();
-    // The handler may block before the next microtask.
+    // Sends the new time-out to the standby thread now. The handler may block the event loop before the usual flush,
+    // which runs in a microtask.
     this.#extender.options.standby.flush?.();
   }
 

@@ -141,7 +141,10 @@ export const KNOBS = {
   backoffInPlaceMs: 3_600_000,
   /** Roughly how many handed-over topics one `ReadyTopics.first` removes before it returns a partial result. */
   handedOverTopics: 4_000,
-  /** The size of the feeder's cache that records, for each selection, whether parked or ready topics go next. */
+  /**
+   * The size of the feeder's cache of call counters. Lease calls for the same topics and tiers share a counter. The
+   * feeder uses it to alternate between parked and ready topics.
+   */
   selectionBytes: 4 * MIB,
   /** A lease by priority moves to lower tiers after this many consecutive index reads have found no topic. */
   prioritySteps: 4,

@@ -136,8 +136,8 @@ export type Chunk<R> = Step<R> | BadStep | readonly (Step<R> | BadStep)[];
 /** An input that `Reader.list` has found, or that a redrive has found in the database. */
 export interface Listed extends Input {
   /**
-   * When the input was created, in milliseconds since 1970. A backfill skips an input without a row unless it is newer
-   * than all pruned inputs (see `SinkPort.commit`). The pipeline may have ingested it before.
+   * When the input was created, in milliseconds since 1970. An input without a row may be new, or ingested and pruned.
+   * So a backfill ingests it only if it was created after all pruned inputs had finished (see `SinkPort.commit`).
    */
   readonly createdAt?: number;
 }

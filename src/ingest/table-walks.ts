@@ -38,7 +38,8 @@ export async function* unfinished<R, T>(
   { sink, name }: Context<R, T>,
   wanted: ReadonlySet<string> | null,
 ): AsyncGenerator<readonly Listed[]> {
-  // Lists `reading` first. A redrive sets inputs to `reading`, so another order would list them twice.
+  // Lists the state `reading` first. A redrive moves each listed input to `reading`, so a later scan of that state
+  // would list the input again.
   for (const state of ['reading', 'waiting', 'dead'] as const) {
     for (let after: string | undefined, limit = FIRST_PAGE, isMore = true; isMore; ) {
       const page = await sink.list(name, { state, after, limit });

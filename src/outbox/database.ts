@@ -1,8 +1,10 @@
 /**
  * The port between the outbox and the user's database.
  *
- * The outbox adds two tables. `ebbmark_outbox` has tasks that were published in a transaction, until the relay has
- * enqueued them. `ebbmark_done` has the results of tasks whose effects are committed.
+ * The outbox adds three tables:
+ * - `ebbmark_outbox` has tasks that were published in a transaction, until the relay has enqueued them.
+ * - `ebbmark_done` has the results of tasks whose effects are committed.
+ * - `ebbmark_relay` names the relay that is the leader.
  */
 
 /** The limit on the total size of the tasks that the relay reads at once. */

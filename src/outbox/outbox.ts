@@ -97,8 +97,8 @@ export class Outbox<T, W = unknown> {
    * stored result without running the handler. The transaction refuses all calls after the handler has ended.
    *
    * The transaction is rolled back if the handler calls `fail`, `release` or `snooze`, or if the task's signal is
-   * aborted. `success` and `saveProgress` throw. A second `once` handler throws if another has already completed the
-   * task.
+   * aborted. `success` and `saveProgress` throw. Use only one `once` wrapper for each task. If a second wrapper gets a
+   * task that the first has completed in this delivery, it throws without running its handler.
    *
    *     await client.subscriber('orders/*').run(outbox.once(async (task, transaction) => { … }));
    */

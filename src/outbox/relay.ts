@@ -133,8 +133,8 @@ export class Relay {
     const rows = await this.#database.waiting(this.#passTasks.value, skipped);
     const readMs = performance.now() - startedAt;
     await this.#relay(rows);
-    // Starts the retry timer of the blocked topics once a pass adds no topic to them. If the timer started earlier,
-    // retries of thousands of full topics could fill every pass, and starve the other topics.
+    // The relay skips the topics in `#blocked`, such as full ones. It starts their retry timer only after a pass that
+    // blocks no new topic. Otherwise retries of thousands of full topics could fill every pass, and starve the others.
     if (skipped.length > 0 && this.#blocked.size === skipped.length) {
       this.#unblockAt = Math.min(this.#unblockAt, performance.now() + RETRY_MS);
     }
@@ -152,7 +152,8 @@ export class Relay {
     const failure = ended.find((one) => one.status === 'rejected');
     if (failure === undefined) return this.#passTasks.succeeded(rows.length, performance.now() - startedAt);
     this.#passTasks.failed(rows.length);
-    // A pass of one task cannot shrink further. Without the block, each later pass would read only this task.
+    // A failure shrinks the next batch, but a batch of one task cannot shrink. So the relay skips that task's topic for
+    // a while. Otherwise every later pass would read only this failing task.
     if (rows.length === 1) this.#blocked.add(rows[0]!.topic);
     throw failure.reason;
   }

@@ -75,8 +75,8 @@ export interface Store extends Indexes {
   /** The maximum number of rows that one step may trim. More would delay other calls. */
   readonly trimRows: number;
   /**
-   * Shortens a range, so that deleting it costs about as much as `maxRows` small rows. At least one task remains.
-   * Absent: the size of a task does not affect the cost.
+   * Shortens a range of tasks, so that deleting it costs about as much as deleting `maxRows` small rows. The returned
+   * range has at least one task. A driver omits this function if a task's size does not affect the cost.
    */
   readonly fitTrim?: (range: TrimmedRange, maxRows: number) => FittedTrim;
   /** The operations of a store in a single file. Null: the database manages its own files. */

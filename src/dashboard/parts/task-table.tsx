@@ -25,7 +25,7 @@ interface Selection {
   /** The rows when the user ticked the first box. They are frozen, so that a refresh moves no row under the pointer. */
   readonly rows: readonly WireTask[];
   readonly ids: readonly string[];
-  /** Whether an action on these tasks is running. It disables the checkboxes, because they cannot stop the action. */
+  /** Whether a bulk action is running. The table then disables its checkboxes: unticking a task would not spare it. */
   readonly isLocked?: boolean;
 }
 
@@ -196,7 +196,7 @@ export const PriorityField = ({ value }: { readonly value: number }) => (
 
 interface BulkProps extends Record<'onStart' | 'onDone', () => void> {
   readonly tasks: readonly WireTask[];
-  /** Whether the selection is locked. If so, the "Clear" button is disabled. */
+  /** Disables the "Clear" button. True while the `check` of an action runs. */
   readonly isDisabled: boolean;
   readonly lockDuring: Lock;
 }

@@ -52,8 +52,8 @@ interface Item<K extends Kind = Kind> {
   readonly input: Input<K>;
   readonly token: LeaseToken;
   /**
-   * When the call arrived. The due time of a retry is computed from this and `jitter`, so it is the same in each run of
-   * the decision. That matters, because large content is written between two runs, under a key with the due time.
+   * When the call arrived. A retry's due time derives from this and `jitter`, so it stays the same if the engine reruns
+   * the command. The engine writes a large payload before such a rerun, under a key that contains the due time.
    */
   readonly receivedAt: number;
   readonly jitter: number;

@@ -20,7 +20,7 @@ import { readSums } from './topic-info.ts';
 /** About how many topics a sample loads from each source: first names, child prefixes, and latest dead letters. */
 const LOADED_TOPICS = 200;
 const TOPICS_OF_CHILD = 20;
-/** A sample reads at most this many pages of the active index for each of its sources. */
+/** The page limit for each scan of the active index: in `firstNames`, `namesOfChildren` and `lastFailed`. */
 const PAGES = 25;
 
 export interface Coverage {

@@ -88,9 +88,10 @@ async function trendsOf(engine: Engine, day: Ring, week: Ring): Promise<Trends> 
 const hasRuns = ({ run }: ScopeEvents): boolean => run.length > 0;
 
 /**
- * Sums up the `LATEST` steps of one scope. Undefined: no attempt has ended in any step.
- * @param lastEnded the start of the last step that has ended
- * @param enough the number of attempts after which older steps do not count
+ * Sums the newest ten-minute history intervals (`Step`) of one topic or prefix. `LATEST` describes the sample.
+ * @param lastEnded the start time of the newest complete interval
+ * @param enough the sample stops growing once it has this many attempts
+ * @returns undefined if no interval has a finished attempt
  */
 function latestWork(all: readonly Step[], lastEnded: number, enough: number): LatestWork | undefined {
   // Leaves out the current step, because it has only partly passed and one batch could dominate it. The current step

@@ -51,7 +51,10 @@ export class HistoryRecorder {
    * - The map also holds `RUNNERS_UP` scopes without a chart. So a new scope can gain weight over several intervals.
    */
   #weights: ReadonlyMap<string, number> = new Map();
-  /** Yesterday's busiest scopes, refreshed hourly. They are recorded even if quiet, so that trends can compare days. */
+  /**
+   * Yesterday's busiest topics and prefixes, refreshed hourly. The recorder includes them even if they are quiet today,
+   * so that trends can compare the two days.
+   */
   #yesterday = { hour: Number.NaN, scopes: [] as readonly string[] };
   /** For each span of the charts, the last draft that this server has written to the table `history`. */
   readonly #drafts = new Map<HistorySpan, Draft>();

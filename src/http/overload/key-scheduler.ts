@@ -300,8 +300,9 @@ export class KeyScheduler {
     const costMs = await this.#chargeUntilWait(account, () => call.begin(isRefused ? pausedError(pauseMs) : null));
     if (isPaused) {
       const restMs = (costMs + call.bytes / KEY_TIME.bytesPerMs) * KEY_TIME.restFactor;
-      // Backdates this rest to the end of the previous one, but by at most `TICK_MS`. The scheduler may wake only once
-      // per tick. So without backdating, even a rest of 1 ms would limit the lane to one call per tick.
+      // Throttles this queue of the paused key: its next call waits `restMs`. The wait starts at the end of the
+      // previous wait, but at most `TICK_MS` before this call. The scheduler may wake only once per tick. Without this
+      // backdating, even a wait of 1 ms would limit the queue to one call per tick.
       lane.restsUntil = Math.max(lane.restsUntil, begunAt - TICK_MS) + Math.min(restMs, KEY_TIME.longestRestMs);
     }
     return true;

@@ -42,7 +42,9 @@ def parse_address(text: str, path: str = "url") -> Address:
 
 
 def proxy_for(address: Address) -> Address | None:
-    """Reads HTTPS_PROXY or HTTP_PROXY, and NO_PROXY. A proxy cannot reach this machine's loopback address.
+    """Returns the proxy from HTTPS_PROXY or HTTP_PROXY, or None for a direct connection.
+
+    Hosts in NO_PROXY bypass the proxy. So do loopback addresses, because a remote proxy cannot reach them.
 
     Raises QueueError `invalid-input`.
     """

@@ -140,7 +140,7 @@ async def _run_once(worker: Worker, slot: Slot, handler: BatchHandler, cancels: 
     loop = asyncio.get_running_loop()
     slot.tasks, slot.leases = tasks, leases
     ended: asyncio.Future[None] = loop.create_future()
-    # A task of its own gives the handler its own context, and its own cancellation.
+    # Runs the handler in a separate asyncio task. So it has its own context variables, and can be cancelled alone.
     handling = loop.create_task(handle())
     cancels.add(cancel_if_abandoned)
     for task in tasks:

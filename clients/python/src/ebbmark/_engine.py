@@ -102,7 +102,7 @@ class Engine:
                 self.loop.call_soon_threadsafe(self._work_off)
             except BaseException:
                 if self.loop.is_closed():
-                    raise ClientClosedError from None  # The interpreter ends.
+                    raise ClientClosedError from None  # The event loop is closed because the interpreter is exiting.
                 # A signal handler has raised, as Ctrl-C does. The flag is set, so no other call would wake the engine.
                 self.loop.call_soon_threadsafe(self._work_off)
                 raise

@@ -169,7 +169,7 @@ class LeaseExtender:
         return self._beat is not None and self._loop.time() > self._beat.when() + self._times.lead / _BEATS
 
     def _extend_due(self) -> None:
-        """Looks at all leases several times in each lead, and extends those that are near their end in one call."""
+        """Extends, in batches, the leases that expire within `lead` seconds. Runs every `lead / _BEATS` seconds."""
         if self._is_beat_late():
             self._catches_up_until = self._loop.time() + _CATCH_UP_SECONDS
         self._beat = None

@@ -77,7 +77,10 @@ class Leasing(LeaseExtender):
         self._handed_over_at = -math.inf
         self._takers: deque[Future[Lease]] = deque()
         self.batch_starts_at = math.inf
-        """When the takers of a partly filled batch leave. Takers are served in order, so only one batch fills."""
+        """When a partly filled batch stops waiting for more tasks, in loop time. Infinity: no batch is filling.
+
+        One value suffices: tasks go to the waiting callers in order, so only one batch fills at a time.
+        """
         self._ahead: deque[Lease] = deque()
         self._give_back_timer: asyncio.TimerHandle | None = None
         self._polling = asyncio.Lock()
@@ -261,7 +264,8 @@ class Leasing(LeaseExtender):
                 self._hand_over(lease)
             self._give_back_after(_PREFETCH_SECONDS)
             if not leases and self._loop.time() - asked_at < waits / 2:
-                await rest(min(waits, pause_after(1)), stop)  # The server is about to stop.
+                # An early empty answer suggests that the server is stopping. The pause avoids a busy loop.
+                await rest(min(waits, pause_after(1)), stop)
         except Exception as failure:
             if is_refusal(failure) or not isinstance(failure, QueueError):
                 # The server would refuse the next call as well, so the callers have to know.

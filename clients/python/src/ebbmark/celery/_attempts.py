@@ -70,7 +70,7 @@ def _info_of(error: Exception) -> Any:
 
 
 def _skip_if_ended(task: Any, **_: object) -> None:
-    """Runs in the pool."""
+    """Skips a task whose attempt has already ended. Celery calls this in its worker pool, on `task_prerun`."""
     if task.request.get(_HAS_ENDED):
         raise _Skipped
 

@@ -224,7 +224,7 @@ class Channel(virtual.Channel):  # type: ignore[misc]
         try:
             leased = self._ready.popleft()
         except IndexError:
-            return  # It was given back meanwhile.
+            return  # `_give_back` has released the waiting tasks meanwhile.
         if isinstance(leased, BaseException):
             raise leased
         topic = leased[1].task["topic"]
@@ -275,7 +275,11 @@ class Channel(virtual.Channel):  # type: ignore[misc]
         self.take()
 
     def _fail(self, message: Any, error: Exception) -> None:
-        """Celery trusts the fields of a message. It also stores the state of a revoked task here, which can fail."""
+        """Nacks a message on which Celery has raised an error. A malformed message becomes a dead letter at once.
+
+        Celery does not validate messages, so a bad field raises one of `_MALFORMED`. Other errors allow a retry. For
+        example, Celery may have failed to store the state of a revoked task.
+        """
         leased = self._held.pop(message.delivery_tag, None)
         self.qos.ack(message.delivery_tag)
         if leased and isinstance(error, _MALFORMED) and not isinstance(error, EbbmarkError):

@@ -151,10 +151,13 @@ class EbbmarkRequestQueueClient(RequestQueueClient):
         return request
 
     def _watch(self, request: Request, lease: Lease, workers: set[asyncio.Task[Any]]) -> None:
-        """Fails a request whose worker task has ended without settling it. This runs on the client's thread.
+        """Nacks a request that Crawlee has abandoned. This check repeats on the client's thread.
 
-        Crawlee abandons a request after any fatal error. Its lease would be extended for as long as the process lives.
-        workers: includes the request's own task. `current_task` cannot name it, because `wait_for` may add a task.
+        After a fatal error, Crawlee never settles the request. The client would extend its lease until the process
+        exits. The request counts as abandoned once all `workers` have ended.
+
+        workers: Crawlee's asyncio worker tasks at the time of the fetch. One of them handles the request.
+            `current_task` cannot tell which, because `wait_for` may run the fetch in another asyncio task.
         """
         if not lease.is_open:
             return
