@@ -1,6 +1,7 @@
 /**
- * An attempt is one run of a handler of `Outbox.once`. Its commit records the task as complete for good. So the
- * transaction must not commit if the handler gives its task back, or if the task's signal is aborted.
+ * An attempt is one run of a handler that `Outbox.once` has wrapped. Committing its transaction records the task as
+ * completed for good. So the transaction must roll back if the handler gives its task back (`fail`, `release` or
+ * `snooze`), or if the task's signal is aborted.
  */
 import { isError } from '../client/nack.ts';
 import type { Task } from '../client/task.ts';

@@ -1,10 +1,10 @@
 /**
- * The port between the outbox and the user's database.
+ * The interface between the outbox and the user's database.
  *
  * The outbox adds three tables:
- * - `ebbmark_outbox` has tasks that were published in a transaction, until the relay has enqueued them.
- * - `ebbmark_done` has the results of tasks whose effects are committed.
- * - `ebbmark_relay` names the relay that is the leader.
+ * - `ebbmark_outbox` holds published tasks until the relay (`relay.ts`) has enqueued them.
+ * - `ebbmark_done` holds the results of tasks whose effects are committed.
+ * - `ebbmark_relay` names the leader: the one relay that does the work now.
  */
 
 /** The limit on the total size of the tasks that the relay reads at once. */
@@ -44,7 +44,8 @@ export interface OutboxDatabase<T, W = unknown> {
   /** Marks a task as rejected for good. Its row stays in the table, with the reason. */
   markRejected(id: string, error: string): Promise<void>;
   /**
-   * Runs `work` in a transaction, and stores its result there. If this task already has a result, `work` does not run.
+   * Runs `work` in a transaction, and stores its result in the same transaction. If the task already has a stored
+   * result, `work` does not run.
    * @param timeoutMs the time limit of the transaction
    * @returns the stored result
    */

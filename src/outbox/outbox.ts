@@ -44,8 +44,8 @@ const PRUNE_RESULTS = 10_000;
 export class Outbox<T, W = unknown> {
   readonly #database: OutboxDatabase<T, W>;
   /**
-   * For each task, the call of `once` that completed it. This detects a second `once` on the same task, which would
-   * otherwise skip its handler silently and return the first result.
+   * For each task, the `once` wrapper that completed it. This detects a second wrapper on the same task, which would
+   * otherwise skip its handler silently and return the first wrapper's result.
    */
   readonly #completedBy = new WeakMap<object, symbol>();
   #prunedAt = Number.NEGATIVE_INFINITY;
@@ -110,7 +110,8 @@ export class Outbox<T, W = unknown> {
     const timeoutMs = integer(options.timeoutMs ?? 60_000, '/timeoutMs', 1, 86_400_000);
     const step = Symbol();
     return async (task): Promise<Awaited<R>> => {
-      // Requires a topic and an id, which key the stored result. Without them, all tasks would get the first result.
+      // Requires a topic and an id, because they are the key of the stored result. Without them, all tasks would share
+      // one key, and get the first task's result.
       if (typeof task.topic !== 'string' || typeof task.id !== 'string') {
         const given = Array.isArray(task) ? 'a batch' : task;
         throw invalid('task', given, 'one task with its topic and id', 'subscriber.run(outbox.once(…)), not runBatch');
@@ -141,7 +142,7 @@ export class Outbox<T, W = unknown> {
     const now = performance.now();
     if (now < this.#prunedAt + PRUNE_INTERVAL_MS) return;
     this.#prunedAt = now;
-    // A failure is only a warning, because the task's effects are already committed. Pruning runs again in ten minutes.
+    // Only warns if pruning fails, because the task's effects are already committed. A call after ten minutes retries.
     const pruned = await this.#database.prune(KEEP_MS, PRUNE_RESULTS).catch(warn);
     if (pruned === PRUNE_RESULTS) this.#prunedAt = Number.NEGATIVE_INFINITY;
   }

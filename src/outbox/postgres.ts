@@ -1,7 +1,7 @@
 import { Postgres, type PostgresClient, type PostgresPool, type Result } from '../transaction/postgres.ts';
 import { type OutboxDatabase, WAITING_BYTES, type Waiting } from './database.ts';
 
-/** The time-out of the relay's statements. */
+/** The time-out of the statements for the relay, for pruning, and for the checks in `prepare`. */
 const STATEMENT_MS = 10_000;
 const PREPARE_MS = 60_000;
 
@@ -72,7 +72,10 @@ export function postgres<C extends PostgresClient>(pool: PostgresPool<C>): Outbo
 
 class PostgresOutbox<C extends PostgresClient> implements OutboxDatabase<C, Promise<void>> {
   readonly #postgres: Postgres<C>;
-  /** The schema prefix, such as `public.`, for SQL in user transactions, which may change the `search_path`. */
+  /**
+   * The schema of the outbox tables, such as `public.`. SQL in a user's transaction names it explicitly, because the
+   * user may change the `search_path`.
+   */
   #schema = '';
 
   constructor(pool: PostgresPool<C>) {
@@ -113,8 +116,8 @@ class PostgresOutbox<C extends PostgresClient> implements OutboxDatabase<C, Prom
   }
 
   /**
-   * Runs `work` unless the task has a result. If another worker runs the same task, the INSERT waits for its
-   * transaction.
+   * Runs `work` unless the task has a stored result. If another worker is running the same task, the INSERT
+   * (`SQL.begin`) waits until that worker's transaction has ended.
    */
   once(task: string, timeoutMs: number, work: (transaction: C) => Promise<string>): Promise<string> {
     return this.#postgres.transaction(timeoutMs, async (client, lend) => {

@@ -1,9 +1,10 @@
 /**
  * The relay moves tasks from the outbox to the queue.
  *
- * It enqueues the oldest tasks, and then deletes their rows. If it dies in between, the next relay enqueues them again,
- * and the queue recognises them by their message ids. The rows of a transaction become visible together, and relays
- * process rows in order. So each topic gets the tasks of a transaction in order, even after a crash.
+ * It works in *passes*: a pass reads the oldest tasks, enqueues them, and then deletes their rows. If the relay dies
+ * before the deletion, the next relay enqueues the tasks again, and the queue deduplicates them by their message ids.
+ * The rows of a transaction become visible together, and relays process rows in order. So each topic gets the tasks of
+ * a transaction in order, even after a crash.
  */
 
 import { randomUUID } from 'node:crypto';
@@ -20,7 +21,7 @@ import { groupBy } from '../core/group-by.ts';
 import type { OutboxDatabase, Waiting } from './database.ts';
 import { readTask } from './task.ts';
 
-/** The maximum number of tasks that one pass reads from the outbox. */
+/** The maximum number of tasks that the relay reads from the outbox at once. */
 const PASS_TASKS = 1_000;
 /** The maximum size of one enqueue call: half of a server's default body limit. */
 const CALL_BYTES = 4 * 1024 * 1024;
@@ -29,13 +30,13 @@ const CALLS_AT_ONCE = 8;
 const POLL_MS = 25;
 /** The duration of the leader's lease. If the leading relay dies, another relay takes over after this time. */
 const LEAD_MS = 5_000;
-/** The pause after a blocked topic or a database error. */
+/** The pause before the relay retries: after an error, a lost leader election, or a topic's refusal of tasks. */
 const RETRY_MS = 1_000;
-/** The limit on the set of blocked topics. Above it, the relay clears the set and tries all topics again. */
+/** The size limit of `Relay.#blocked`. Above it, the relay clears that set and tries all topics again. */
 const MAX_BLOCKED = 100_000;
 /**
- * An idle relay pauses this many times as long as its last read took. This limits the database's load when reads are
- * slow, because they scan past many rows that are rejected or belong to blocked topics.
+ * An idle relay pauses this many times as long as its last read took, but at most `RETRY_MS`. This limits the load on
+ * the database when reads are slow, as they are when they must skip many rejected or blocked rows.
  */
 const REST_FACTOR = 4;
 
@@ -46,14 +47,17 @@ const PERMANENT_CODES: ReadonlySet<string> = new Set([
   'payload-too-large',
   'body-too-large',
 ]);
-/** A proxy's 400 is not permanent: a wrong setting of the proxy can make it refuse all tasks. */
+/**
+ * Whether a refusal rejects its task for good. An HTTP 400 from a proxy does not, because a misconfigured proxy can
+ * refuse all tasks.
+ */
 const isPermanent = (refusal: Extract<EnqueueResult, { id: null }>): boolean =>
   PERMANENT_CODES.has(refusal.code) && !(refusal.code === 'invalid-input' && isProxyRefusal(refusal));
 /** Error codes after which a smaller call may succeed, because one task or the call's size may be the cause. */
 const SPLITTABLE_CODES: ReadonlySet<string> = new Set(['invalid-input', 'payload-too-large', 'body-too-large']);
 /**
- * Transient error codes that may affect only some topics. The relay blocks such a topic instead of repeating its call,
- * because the next pass waits for all calls.
+ * Transient error codes that may affect only some topics. The relay does not retry such a call at once, but skips its
+ * topic for a while. Retries would delay all topics, because the next read of the outbox waits for all calls.
  */
 const UNAVAILABLE_CODES: ReadonlySet<string> = new Set(['store-unavailable', 'not-owner', 'outcome-unknown']);
 const isRepeatable = (error: unknown): boolean => !(error instanceof QueueError && UNAVAILABLE_CODES.has(error.code));
@@ -76,9 +80,9 @@ export class Relay {
   readonly #report: (error: unknown) => void;
   readonly #name = randomUUID();
   readonly #passTasks = new AdaptiveLimit(PASS_TASKS);
-  /** Topics that refuse tasks for now, for example because they are full. The passes skip them until `#unblockAt`. */
+  /** Topics that refuse tasks for now, for example because they are full. The relay skips them until `#unblockAt`. */
   readonly #blocked = new Set<string>();
-  /** The error codes reported for the blocked topics. Each code is reported only once between two retries. */
+  /** The error codes that `#report` has got since `#blocked` was last cleared. The relay does not report them again. */
   readonly #reportedCodes = new Set<string>();
   #unblockAt = Number.POSITIVE_INFINITY;
   #leadsUntil = 0;
@@ -97,7 +101,7 @@ export class Relay {
     this.#report = report;
   }
 
-  /** Resolves when the signal is aborted and the current pass has ended. */
+  /** Relays tasks until the signal is aborted. Resolves after the calls in flight have ended. */
   async run(): Promise<void> {
     while (!this.#signal.aborted) {
       try {
@@ -133,8 +137,8 @@ export class Relay {
     const rows = await this.#database.waiting(this.#passTasks.value, skipped);
     const readMs = performance.now() - startedAt;
     await this.#relay(rows);
-    // The relay skips the topics in `#blocked`, such as full ones. It starts their retry timer only after a pass that
-    // blocks no new topic. Otherwise retries of thousands of full topics could fill every pass, and starve the others.
+    // Starts the timer that unblocks the skipped topics, but only if this batch has blocked no further topic. Otherwise
+    // retries of thousands of full topics could fill every batch, and starve the other topics.
     if (skipped.length > 0 && this.#blocked.size === skipped.length) {
       this.#unblockAt = Math.min(this.#unblockAt, performance.now() + RETRY_MS);
     }
@@ -164,7 +168,10 @@ export class Relay {
     for (const items of calls(await this.#read(rows))) if (!(await this.#send(topic, items))) return;
   }
 
-  /** Enqueues tasks and deletes their rows. Splits a refused call in half. Returns false if the topic must wait. */
+  /**
+   * Enqueues tasks and deletes their rows. Splits the batch in half if the queue refuses it but may accept less.
+   * @returns false if the topic refuses tasks for now
+   */
   async #send(topic: string, items: readonly Item[]): Promise<boolean> {
     const results = await this.#enqueue(topic, items);
     if (results === null) {
@@ -177,7 +184,7 @@ export class Relay {
       if (result.id !== null) continue;
       const reason = `${result.code}: ${result.detail}`;
       if (!isPermanent(result)) {
-        // A full topic is backpressure that the user has configured, so it needs no report.
+        // Reports each error code once, but never `topic-full`: that is backpressure that the user has configured.
         if (result.code !== 'topic-full' && !this.#reportedCodes.has(result.code)) {
           this.#reportedCodes.add(result.code);
           this.#report(new Error(`the queue refuses tasks of the topic ${topic}: ${reason}`));

@@ -14,7 +14,7 @@ import type { Waiting } from './database.ts';
 
 type PlainOptions = Omit<TaskInput, 'payload'>;
 
-/** The options of a publish. `…Ms` also takes a text such as `'5m'`, and `runAt` a Date. */
+/** The options of a publish. Durations such as `delayMs` also accept a text such as `'5m'`, and `runAt` a Date. */
 export type OutboxOptions = WithUnits<PlainOptions>;
 
 interface Stored extends PlainOptions {
@@ -45,7 +45,8 @@ export function taskText(topic: string, payload: TaskPayload, given: OutboxOptio
   checkRepeatable(options);
   const isBytes = payload instanceof Uint8Array;
   const size = isBytes ? payload.byteLength : Buffer.byteLength(jsonText(payload, '/payload'));
-  // Checks the highest limit that a server can have. If the real limit is lower, the relay marks the row as rejected.
+  // Checks the size against the highest payload limit that a server can have. If the server's actual limit is lower and
+  // the payload exceeds it, the relay later marks the row as rejected.
   const { max } = MAX_PAYLOAD_BYTES;
   if (size > max)
     throw new QueueError('payload-too-large', `the payload has ${size} bytes; at most ${max} are allowed`);

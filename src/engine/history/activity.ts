@@ -47,7 +47,7 @@ export class Activity {
    * interval, because the report of its own interval has already been sent.
    */
   #reportedUntil = Number.NEGATIVE_INFINITY;
-  /** The scopes that have a chart. */
+  /** The topics and prefixes that have a chart. */
   #charted: ReadonlySet<string> = new Set();
   readonly #reportedRuns = new WeakMap<TaskRow, number>();
 
@@ -162,8 +162,8 @@ const busiestOf = ({ topics, prefixes }: Interval): readonly Events[] =>
 function changeOf(before: TaskRow | null, after: Task): Change | null {
   if (before === null) {
     if ((after as TaskRow).tier === DEAD_TIER) return 'deadLettered';
-    // A new row is either a new task or a moved one. A moved task has a `changedAt` after `enqueuedAt`, or an attempt
-    // history.
+    // Counts a new row as enqueued, unless its task has moved here from another log. A moved task has a `changedAt`
+    // after `enqueuedAt`, or an attempt history.
     return after.changedAt === after.enqueuedAt && after.history === null ? 'enqueued' : null;
   }
   // Does not count a dead letter that expires at the end of its retention, because it has already counted as dead.
@@ -173,8 +173,8 @@ function changeOf(before: TaskRow | null, after: Task): Change | null {
 }
 
 /**
- * Evicts the quieter half of the scopes. It keeps those in `charted`. It also keeps the map's first `REPORTED` entries,
- * which include the busiest scopes of the previous interval.
+ * Evicts the counters of the `TRACKED / 2` quietest topics or prefixes. It keeps those in `charted`. It also keeps the
+ * map's first `REPORTED` entries, which include the busiest of the previous interval.
  */
 function evictQuietest(scopes: Map<string, Events>, charted: ReadonlySet<string>): void {
   const others = [...scopes.values()]

@@ -1,24 +1,24 @@
 /**
  * The table `history` holds one ring buffer of rows for each span of the charts, such as one hour. A row sums up one
- * step of time. When the ring is full, a new step overwrites the oldest row. So the table has a fixed size, and needs
- * no deletes.
+ * time interval, such as 30 seconds. When the ring is full, a new interval overwrites the oldest row. So the table has
+ * a fixed size, and needs no deletes.
  */
 import type { HistorySpan, ScopeEvents, TopicCounts } from '../../api/queue.ts';
 import type { HistoryRow, KeyOf } from '../../storage/tables.ts';
 import { INTERVAL_MS } from './activity.ts';
 
-/** The steps of the ring `7d` that count as yesterday, in hours before the current step. Both ends are included. */
+/** The hourly rows that count as yesterday: from 47 to 24 hours before the current hour, inclusive. */
 export const YESTERDAY = { from: 47, to: 24 } as const;
 
-/** An idle queue still records one interval this often. A longer gap means that no server was running. */
+/** The history recorder writes a row at least this often, even if the queue is idle. A longer gap is an outage. */
 export const HEARTBEAT_MS = 300_000;
 
-/** The maximum length of a trend's window. A trend compares that window with the same hours yesterday. */
+/** The maximum duration of the recent work that a trend compares with the same hours yesterday. */
 export const TREND_MS = 7_200_000;
 
 /**
- * Each ring has `steps` steps of `stepMs` for its chart. It also keeps `olderMs` of earlier rows, for two reasons:
- * - `HEARTBEAT_MS`: most idle steps have no row. If a chart's first step has none, its counts come from an earlier row.
+ * A chart shows `steps` time intervals of `stepMs` each. Its ring also keeps `olderMs` of earlier rows, because:
+ * - `HEARTBEAT_MS`: most idle intervals have no row. If a chart begins with one, its counts come from an earlier row.
  * - `TREND_MS`: a trend compares the last two hours with the same hours yesterday, which began 26 hours ago.
  */
 export const RINGS: Readonly<Record<HistorySpan, Readonly<Record<'stepMs' | 'steps' | 'olderMs', number>>>> = {
@@ -32,7 +32,7 @@ export const RINGS: Readonly<Record<HistorySpan, Readonly<Record<'stepMs' | 'ste
 export const slotsOf = (span: HistorySpan): number =>
   RINGS[span].steps + Math.ceil(RINGS[span].olderMs / RINGS[span].stepMs) + 1;
 
-/** The start of the step that contains a time. */
+/** Rounds a time down to the start of its interval in the ring of `span`. */
 export const stepOf = (span: HistorySpan, at: number): number => at - (at % RINGS[span].stepMs);
 
 export const keyOfStep = (span: HistorySpan, at: number): KeyOf<'history'> => ({
@@ -40,10 +40,10 @@ export const keyOfStep = (span: HistorySpan, at: number): KeyOf<'history'> => ({
   slot: Math.floor(at / RINGS[span].stepMs) % slotsOf(span),
 });
 
-/** The events of one scope in one step, and its counts at the end. */
+/** The events of one topic or prefix in one time interval, and its task counts at the end of that interval. */
 export interface Sample extends ScopeEvents {
   readonly counts: TopicCounts;
-  /** Set if no server was recording just before this step. The time since the previous row is unknown, not idle. */
+  /** Set if no server was recording just before this interval. Charts then show the gap as unknown, not as idle. */
   readonly followsOutage?: true;
 }
 

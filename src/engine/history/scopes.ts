@@ -7,8 +7,7 @@ import { addHistograms, totalMs } from '../../core/histogram.ts';
 import { isPrefix } from '../../core/names.ts';
 
 /**
- * How many topics, and how many prefixes, a history row records from each of two lists: today's busiest and yesterday's
- * busiest.
+ * A history row records this many of today's busiest topics, and as many of yesterday's. The same holds for prefixes.
  */
 export const RECORDED = 20;
 
@@ -30,13 +29,13 @@ export const countEvents = ({ enqueued, completed, failed, deadLettered, expired
 export const attemptsOf = ({ completed, failed }: ScopeEvents): number => completed + failed;
 
 /**
- * Scores how busy a scope is, by its throughput plus its run time in seconds. By throughput alone, a topic that gets
- * slow could drop out of the busiest scopes.
+ * Scores how busy a topic or prefix is: its throughput plus its run time in seconds. By throughput alone, a topic that
+ * gets slow could drop out of the history.
  */
 export const loadOf = (events: ScopeEvents): number =>
   Math.max(events.enqueued, attemptsOf(events)) + totalMs(events.run) / 1_000;
 
-/** Adds up the events of each scope. For other fields, the last value wins. */
+/** Adds up the events of each topic or prefix. Any other field, such as `counts`, keeps its last value. */
 export function sumByScope<E extends ScopeEvents>(all: readonly E[]): readonly E[] {
   const sums = new Map<string, E>();
   for (const events of all) {
@@ -56,15 +55,15 @@ export function sumByScope<E extends ScopeEvents>(all: readonly E[]): readonly E
 }
 
 /**
- * Selects up to `limit` topics and `limit` prefixes. Topics are selected by weight. Prefixes are selected by depth, the
- * shortest first, and then by weight. But quiet prefixes, with a weight below 1, come after all others.
+ * Returns the `limit` topics with the highest weight, and up to `limit` prefixes. Prefixes with fewer slashes go first,
+ * and the weight breaks ties. But quiet prefixes, with a weight below 1, come after all others.
  */
 export function busiest<T extends { readonly scope: string }>(
   all: Iterable<T>,
   limit: number,
   weightOf: (one: T) => number,
 ): readonly T[] {
-  // Weighs each scope once, because `loadOf` walks a histogram.
+  // Computes each weight once, before the sort, because `weightOf` can be slow: `loadOf` walks a histogram.
   const sorted = Array.from(all, (one) => ({ one, weight: weightOf(one) })).sort((a, b) => b.weight - a.weight);
   const prefixes = sorted
     .filter(({ one }) => isPrefix(one.scope))

@@ -5,7 +5,7 @@ import { attemptsOf } from './scopes.ts';
 
 /** A duration counts as slower if it has grown by at least this factor, and by at least `ms`. Less is noise. */
 const SLOWER = { factor: 1.5, ms: 50 };
-/** Higher thresholds for scopes with few attempts, whose percentiles vary more. */
+/** The thresholds that replace `SLOWER` for a sample of fewer than `attempts` attempts, whose percentiles vary more. */
 const FEW = { attempts: 10, factor: 3, ms: 1_000 };
 /** The width of a confidence interval on each side, in standard deviations. */
 const DEVIATIONS = 3;
@@ -25,7 +25,7 @@ export interface Comparison {
  * Returns at most one slowdown of the run time, and one of the waiting time.
  * @param latest a small sample of the newest attempts. It shows a large slowdown early
  * @param longer a larger sample, which can show that only some tasks are slow. Its slowdown is ignored if `latest` is
- * clearly fast, because the scope has then recovered
+ * clearly fast, because the topic or prefix has then recovered
  */
 export function slowdownsOf(latest: Comparison, longer: Comparison): readonly Slowdown[] {
   return (['runMs', 'waitMs'] as const).flatMap((measure) => {
@@ -57,7 +57,7 @@ function estimate(histogram: Histogram, rank: number) {
   const ms = percentile(histogram, share);
   if (ms === null) return null;
   const margin = DEVIATIONS * Math.sqrt((share * (1 - share)) / Math.max(1, countOf(histogram)));
-  // Stays just below 1. At exactly 1, rounding errors in weighted counts can make `percentile` return null.
+  // Caps the share just below 1. At exactly 1, rounding errors in weighted counts can make `percentile` return null.
   const upper = Math.min(share + margin, 1 - 1e-9);
   return { ms, atLeast: percentile(histogram, share - margin)!, atMost: percentile(histogram, upper)! };
 }

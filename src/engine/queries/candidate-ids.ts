@@ -1,5 +1,5 @@
 /**
- * Candidates are the ids of a log that may hold a task in the state that a list asks for. They let the list skip
+ * Candidates are the ids of a log that may hold a task in the state that `listTasks` asks for. They let the list skip
  * settled tasks, which pile up after the completion cursor while one retry holds that cursor back.
  */
 import type { TaskState } from '../../api/queue.ts';
@@ -28,10 +28,10 @@ export function candidatesOf({ leases }: Engine, log: Log, state: TaskState | un
   return from(scanCursor, ids);
 }
 
-/** The lowest candidate from an id on. Null: there is none. */
+/** The lowest candidate id at or above `from`. Null: there is none. */
 export const firstFrom = ({ open, low, high }: Candidates, from: number): number | null =>
   open.find((id) => id >= from) ?? (Math.max(low, from) < high ? Math.max(low, from) : null);
 
-/** The highest candidate before an id. Null: there is none. */
+/** The highest candidate id below `to`. Null: there is none. */
 export const lastBefore = ({ open, low, high }: Candidates, to: number): number | null =>
   Math.min(high, to) > low ? Math.min(high, to) - 1 : (open.findLast((id) => id < to) ?? null);

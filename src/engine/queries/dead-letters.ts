@@ -22,7 +22,7 @@ const READ_OF_TOPIC = 1_000;
  * old failure cannot hide a new one.
  */
 const READ_OF_RECENT = 20;
-/** A summary skips the ids of discarded or redriven dead letters. This many skipped ids cost 1 of the budget `READ`. */
+/** A summary skips the ids of discarded or redriven dead letters. Skipping this many counts as one read in `READ`. */
 const GONE_PER_READ = 20;
 const GROUPS = 100;
 const TOPICS_OF_GROUP = 10;
@@ -52,8 +52,8 @@ export async function deadLetterSummary(
 }
 
 /**
- * Groups about `limit` dead letters of a topic by their reason. It reads the newest ids first. If too many of those are
- * no longer dead letters, it fills up with the oldest.
+ * Groups about `limit` dead letters of a topic by their reason. It reads the newest ids first. If it finds too few dead
+ * letters among the newest `GONE_PER_READ * limit` ids, it also reads the oldest ids.
  * @returns the groups, and in `gone` the number of skipped ids that are no longer dead letters
  */
 async function lettersOf(

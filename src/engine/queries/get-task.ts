@@ -49,8 +49,8 @@ export function findByMessageId(state: State, topic: Topic, messageId: string, n
 }
 
 /**
- * Finds a task, changes it, and describes the result in one decision. A large task first waits for memory to decode its
- * content (Q10), and is then found again.
+ * Finds a task, applies the optional `change`, and describes the result, all in one decision. For a large task, the
+ * call first waits for memory to decode the content (Q10), and then repeats the decision.
  */
 export async function describeTask(
   engine: Engine,

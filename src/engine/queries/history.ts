@@ -11,7 +11,7 @@ import { withTopics } from '../parking/with-topics.ts';
 import { sumOf } from './merge-answers.ts';
 import { readSums } from './topic-info.ts';
 
-/** A chart ends at most this long before now. If the recording lags further behind, the last steps have no values. */
+/** A chart ends at most this long before now. If the recording lags further behind, the last points have no values. */
 const LATE_MS = 120_000;
 
 interface Step {
@@ -21,9 +21,9 @@ interface Step {
 }
 
 export interface Ring {
-  /** The oldest step first. */
+  /** The recorded time intervals, the oldest first. */
   readonly steps: readonly Step[];
-  /** Up to this time, a missing step means an idle queue. Later steps may just not be recorded or read yet. */
+  /** Up to this time, a missing interval means an idle queue. Later intervals may just not be recorded or read yet. */
   readonly knownUntil: number;
 }
 
@@ -34,7 +34,7 @@ export interface Ring {
 export const sharedByAll = <T>({ queryCache, env }: Engine, name: string, scan: () => Promise<T>): Promise<T> =>
   queryCache.share(name, () => new Promise<T>((resolve) => env.soon(() => resolve(scan()))));
 
-/** Reads the rows of one span (see `history/rings.ts`). Concurrent callers share one read. */
+/** Reads the history rows of one chart span, such as `1h` (`history/rings.ts`). Concurrent callers share one read. */
 export async function readRing(engine: Engine, span: HistorySpan): Promise<Ring> {
   const { store, topicScan, env } = engine;
   if (!engine.owns('history', {})) throw new QueueError('not-owner');
@@ -96,7 +96,7 @@ export async function history(engine: Engine, scope: string, span: HistorySpan =
   };
 }
 
-/** Returns the task counts of some scopes (topics or prefixes), as far as they lie in this server's shards. */
+/** Returns the task counts of some scopes (topics or prefixes). It counts only the topics in this server's shards. */
 export async function backlogs(engine: Engine, { scopes }: { readonly scopes: readonly string[] }): Promise<Backlogs> {
   const countsOf = async (scope: string): Promise<TopicCounts> => {
     if (isPrefix(scope)) return sumOf((await readSums(engine, scope))());

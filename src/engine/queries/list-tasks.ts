@@ -76,7 +76,7 @@ export async function listTasks(engine: Engine, name: string, request: ListReque
   if (!LIST_ORDERS.includes(order)) throw invalid('/order', order, `one of ${LIST_ORDERS.join(', ')}`, 'newest');
   const limit = optionalInteger(request.limit, '/limit', 1, PAGE_TASKS) ?? 100;
   const start = readCursor(request.after);
-  // `execute` waits until all earlier changes are in the store. `readPage` bypasses the cache, and would miss them.
+  // `execute` waits until all earlier changes are in the store. `readPage` needs that, because it bypasses the cache.
   const topic = await engine.execute(() => existingTopic(engine, name));
   const { tasks, after } = await readPage(engine, topic, { ...request, limit }, KNOBS.listRows, start);
   return after === undefined ? { tasks } : { tasks, after };
@@ -143,7 +143,8 @@ async function fill(engine: Engine, page: Page, reader: Reader, from: string): P
     // first read of this log is exempt.
     if (at !== from && engine.loader.budget.pages.hasWaiters) return at;
     if (at !== from) await engine.steps.turn();
-    // Without a filter, `limit` rows usually fill the page. If many rows did not match, the next read is larger.
+    // Without a filter, first reads just over `limit` rows, which usually fill the page. Later reads grow with the rows
+    // read so far.
     const count = isFiltered ? engine.steps.rows : Math.min(engine.steps.rows, Math.max(page.limit + 1, page.readRows));
     const read = await reader.read(at, count);
     const rows = firstBytes(page, read.rows, engine.env.now());
@@ -233,8 +234,8 @@ const LONG_TEXT = 16;
 const TRACE_FIELDS: readonly string[] = ['traceparent', 'tracestate'];
 
 /**
- * Whether the task's content or one of its errors contains the page's text, or the text is one of the task's ids. The
- * times and field names that the queue stores beside them do not count.
+ * Whether the task's content or one of its errors contains the search text, or the text is one of the task's ids. The
+ * search ignores the times and field names in the stored attempt history.
  */
 function hasText({ uid, payload, metadata, messageId, reason, history }: AnyTask, page: Page): boolean {
   const { text, jsonTexts, shortId } = page;
@@ -284,7 +285,10 @@ export const previewOf = (topic: Topic, task: AnyTask, now: number, text = ''): 
   payload: detached(excerptOf(task, text)),
 });
 
-/** The start of a payload, or the part around a later match. For a binary or unloaded large payload, its size. */
+/**
+ * Returns the start of a payload, or the part around the match of `text` if the start would not show that match. For a
+ * binary payload, or a large one that is not loaded, returns its size.
+ */
 function excerptOf({ payload }: AnyTask, text: string): string {
   if (typeof payload !== 'string' || isContentRef(payload)) return `${contentBytes(payload)} bytes`;
   const shown = text.slice(0, PREVIEW_CHARACTERS / 2);
@@ -345,7 +349,7 @@ function readerOf(engine: Engine, log: Log, order: ListRequest['order'], state: 
   return { first: String(nextId), read, after: (row) => String((row as TaskRow).id) };
 }
 
-/** Where a page begins: the rank of a log, and a position of its reader. */
+/** Where a page begins: a log, given by its `rankOf`, and a position in that log (see `Reader`). */
 interface Cursor {
   readonly rank: number;
   readonly at: string;

@@ -61,7 +61,7 @@ export function mergeTopTopics(
   return { ...mergeSums(answers), topics: topics.slice(0, limit) };
 }
 
-/** Adds up the sums of rankings that cover different topics. */
+/** Adds up the totals of `TopTopics` answers that cover different topics. */
 export function mergeSums(answers: readonly Omit<TopTopics, 'topics'>[]): Omit<TopTopics, 'topics'> {
   const prefixes = new Map<string, TopicPrefix>();
   for (const child of answers.flatMap((answer) => answer.prefixes)) {
@@ -74,7 +74,8 @@ export function mergeSums(answers: readonly Omit<TopTopics, 'topics'>[]): Omit<T
       ...anyOf(both, ['isLowerBound']),
     });
   }
-  // Marks a prefix's sums as a lower bound if a full or sampled list lacks it. That server may have left it out.
+  // Marks a prefix's sums as a lower bound if an incomplete answer lacks the prefix, and so may have left out its
+  // topics. An answer is incomplete if it is based on a sample, or was cut off at `PREFIXES`.
   const partial = answers.filter((answer) => answer.isSampled || answer.prefixes.length >= PREFIXES);
   for (const [prefix, child] of prefixes)
     if (partial.some((answer) => answer.prefixes.every((one) => one.prefix !== prefix)))
@@ -132,15 +133,15 @@ export function mergeFoundTasks(answers: readonly FoundTasks[], { limit = 50 }: 
   };
 }
 
-/** The cursor of a scan is `POSITION~TOPIC`. An empty position means that the scan has finished this topic. */
+/** Splits a page cursor of `scanTasks`, `POSITION~TOPIC`. An empty position means that this topic is finished. */
 export function splitScanCursor(cursor: string): { readonly position: string | undefined; readonly topic: string } {
   const at = cursor.indexOf('~');
   return { position: cursor.slice(0, at) || undefined, topic: cursor.slice(at + 1) };
 }
 
 /**
- * Merges the pages of a scan. The next page begins at the lowest topic name at which any server has stopped. Tasks of
- * later topics are dropped, because the next page finds them again.
+ * Merges the servers' pages of `scanTasks`. The next page begins at the lowest topic name at which any server has
+ * stopped. Tasks of later topics are dropped, because the next page finds them again.
  */
 export function mergeScans(answers: readonly ScannedTasks[]): ScannedTasks {
   const topicOf = (cursor: string): string => splitScanCursor(cursor).topic;

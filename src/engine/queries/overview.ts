@@ -1,4 +1,7 @@
-/** An overview has the top topics for each sort order. Their counts and any stored totals are from one moment. */
+/**
+ * An overview lists the top topics for each sort order. It reads their counts, and the totals that the store keeps for
+ * prefixes, at the same moment.
+ */
 import {
   type Overview,
   type OverviewRequest,

@@ -47,7 +47,7 @@ export class QueryCache {
   /**
    * Returns a query's cached result, or scans for it.
    * @param only the prefixes of the caller's API key. Null: all topics. `clearBelow` drops the result if its argument
-   *   overlaps them. The default, an empty list, is for shared results that `clearBelow` keeps
+   * overlaps these prefixes. The default, an empty list, marks a result that all callers share and `clearBelow` keeps
    * @param countTopics counts the `Topic` objects that a result holds
    */
   async share<T>(

@@ -72,7 +72,8 @@ async function rankAll(engine: Engine, prefix: string, only: readonly string[] |
 }
 
 /**
- * Visits and sums up the topics whose names start with `begin`.
+ * Visits a sample of the topics whose names start with `begin` (see `sample-topics.ts`). Returns the totals of the
+ * topics under `begin`, and of its largest child prefixes.
  * @param begin `prefix`, or a longer prefix of the caller's API key
  */
 async function sumUpRange(
@@ -83,7 +84,7 @@ async function sumUpRange(
 ): Promise<Totals> {
   const children = new TopK<TopicPrefix>(CHILD_PREFIXES);
   const sum = emptyPrefix(begin);
-  // The scan goes by name, so the topics of one child prefix are adjacent.
+  // Sums up one child prefix at a time. Its topics are adjacent, because the scan goes by name.
   let child = emptyPrefix('');
   const stats = emptyStats();
   const isWhole = await sampleRange(engine, begin, (topic) => {

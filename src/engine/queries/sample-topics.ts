@@ -17,7 +17,7 @@ import type { Topic } from '../state/topic.ts';
 import { TopK } from '../util/top-k.ts';
 import { readSums } from './topic-info.ts';
 
-/** About how many topics a sample loads from each source: first names, child prefixes, and latest dead letters. */
+/** About how many topics each of `firstNames`, `namesOfChildren` and `lastFailed` adds to a sample. */
 const LOADED_TOPICS = 200;
 const TOPICS_OF_CHILD = 20;
 /** The page limit for each scan of the active index: in `firstNames`, `namesOfChildren` and `lastFailed`. */
@@ -33,7 +33,7 @@ export interface Coverage {
 }
 
 /**
- * Visits the sample of a prefix, in the order of names.
+ * Visits a sample of the topics below a prefix, in the order of their names.
  * @param only the prefixes of the caller's API key. Null: all topics
  */
 export async function sampleTopics(
@@ -66,7 +66,7 @@ export async function storedSums(engine: Engine, begin: string): Promise<Sums | 
   return hasSums(begin) ? sumOfShards((await readSums(engine, `${begin}*`))()) : null;
 }
 
-/** Visits the sample of the names that start with `begin`, in order. @returns whether the sample had all topics */
+/** Visits a sample of the topics whose names start with `begin`, by name. @returns whether the sample had all topics */
 export async function sampleRange(engine: Engine, begin: string, visit: (topic: Topic) => void): Promise<boolean> {
   if (engine.shards.areAllLoaded) {
     await engine.topicScan.each(visit, begin);

@@ -54,7 +54,7 @@ function weightOf(topic: Topic, state: TaskState | undefined): number {
     : rows - counts.ready - counts.leased - counts.dead;
 }
 
-/** The topics with the most tasks in a state, and the number of sampled topics with such tasks. */
+/** Samples the topics below a prefix. Returns those with the most tasks in a state, and how many have such tasks. */
 export const largestTopics = (engine: Engine, prefix: string, only: KeyPrefixes, state: TaskState | undefined) =>
   cachedScan(engine, ['largest', prefix, state], only, async () => {
     const best = new TopK<Topic>(state === undefined ? MAX_LARGEST.anyState : MAX_LARGEST.oneState);
@@ -94,7 +94,7 @@ async function matchTopicNames(engine: Engine, prefix: string, only: KeyPrefixes
   return { topics, count, coverage };
 }
 
-/** Wraps a search, so that it first reserves memory for two pages: its results, and the page that it is reading. */
+/** Wraps a search, so that it first reserves memory for two pages of tasks: its results, and the page being read. */
 export const withSearchBudget =
   <R, A>(search: (engine: Engine, request: R, only: KeyPrefixes) => Promise<A>) =>
   (engine: Engine, request: R, only: KeyPrefixes): Promise<A> => {

@@ -30,7 +30,7 @@ export async function topTopics(
 
 export const checkLimit = (limit: number | undefined): number => optionalInteger(limit, '/limit', 1, RANKED) ?? 20;
 
-/** Describes the first topics of an order, with their counts at the time of the call. */
+/** Describes a ranking's first topics in one sort order, with their counts at the time of the call. */
 export async function describeFirst(
   engine: Engine,
   { first }: Ranking,

@@ -1,6 +1,6 @@
 /**
- * A topic scan visits the resident topics that are active. It works in slices, and yields to other calls in between
- * (Q10).
+ * A topic scan visits the resident topics that are active. It works in *slices*: it visits a batch of topics, and then
+ * yields to other calls (Q10).
  */
 
 import type { Environment } from '../../api/environment.ts';
@@ -13,10 +13,10 @@ import type { State } from '../state/state.ts';
 import type { Topic } from '../state/topic.ts';
 import { TopK } from '../util/top-k.ts';
 
-/** The number of topics in one slice. That is usually 0.02 to 2 ms of work. A slice also ends after `maxMs`. */
+/** How many topics a scan visits between two pauses. That is usually 0.02 to 2 ms of work. `maxMs` caps the time. */
 const SLICE = { min: 50, max: 5_000, maxMs: 3 };
 /**
- * A slice grows with the time that other work took since the last slice: after 4 ms, it has 1,000 topics. So a scan
+ * After a pause, a scan visits this many topics for each millisecond that other work took during the pause. So a scan
  * takes about a tenth of a busy server's time.
  */
 const TOPICS_PER_BUSY_MS = 250;
@@ -47,7 +47,7 @@ export class TopicScan {
     this.#env = env;
   }
 
-  /** The `limit` topics with the highest rank. */
+  /** Returns the `limit` resident active topics with the highest rank. Also refreshes `#readySince`. */
   async first(limit: number, rankOf: (topic: Topic) => number): Promise<readonly Topic[]> {
     const best = new TopK<Topic>(limit);
     let since = Number.POSITIVE_INFINITY;
@@ -59,7 +59,7 @@ export class TopicScan {
     return best.take();
   }
 
-  /** Recomputes the timers and readiness of all topics below a prefix, after the prefix's settings have changed. */
+  /** Recomputes the timers and readiness of the resident topics below a prefix, after its settings have changed. */
   async reschedule(prefix: string): Promise<void> {
     const visit = (topic: Topic): void => {
       this.#scheduler.update(topic);
@@ -74,7 +74,7 @@ export class TopicScan {
     return [...this.#reschedules].some(({ begin }) => topic.startsWith(begin));
   }
 
-  /** Visits the active topics whose names start with `begin`, in the order of their names. */
+  /** Visits the resident active topics whose names start with `begin`, in the order of their names. */
   async each(visit: (topic: Topic) => void, begin = ''): Promise<void> {
     for (let [from, slice] = [begin, SLICE.min]; ; ) {
       let visited = 0;
@@ -132,13 +132,14 @@ export class TopicScan {
     return -1;
   }
 
-  /** Records the result of a full scan for `readySince`. */
+  /** Records when the oldest ready task became ready, as a scan of all topics has found. `readySince` returns it. */
   noteReadySince(since: number): void {
     this.#readySince = finite(since);
   }
 
   /**
-   * When the oldest ready task became ready. Null: no task is ready. With many topics, the value is from the last scan.
+   * When the oldest ready task of the resident topics became ready. Null: no task is ready. With many topics, the value
+   * is from the last scan.
    */
   readySince(): number | null {
     if (this.#state.prefixes.sums.topics > KNOBS.exactTopics) return this.#readySince;

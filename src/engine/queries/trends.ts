@@ -13,9 +13,9 @@ const HOUR_MS = 3_600_000;
 const DAY_MS = 24 * HOUR_MS;
 
 /**
- * The size of the sample of a scope's latest work. Ten-minute steps are added, newest first, until they hold `attempts`
- * attempts or span `withinMs`. A sample of fixed duration would show a slowdown late, because the many earlier fast
- * attempts would outnumber the few slow ones.
+ * The size of the sample of a topic's or prefix's latest work. Ten-minute intervals are added, newest first, until they
+ * hold `attempts` attempts or span `withinMs`. A sample of fixed duration would show a slowdown late, because the many
+ * earlier fast attempts would outnumber the few slow ones.
  */
 const LATEST = { attempts: 100, withinMs: TREND_MS };
 /**
@@ -25,15 +25,18 @@ const LATEST = { attempts: 100, withinMs: TREND_MS };
  */
 const EARLIER = { attempts: 20, withinMs: 12 * HOUR_MS };
 
-/** The events of one scope in one step. @property weight how much its attempts count in the percentiles. Default: 1 */
+/**
+ * The events of one topic or prefix in one time interval of the history.
+ * @property weight how much the interval's attempts count in the percentiles. Default: 1
+ */
 type Step = Sample & { readonly startsAt: number; readonly weight?: number };
 
-/** The sum of some steps of a scope. `from` and `to` are the starts of the first step and of the last. */
+/** The summed events of several intervals. `from` and `to` are the starts of the first and the last with attempts. */
 type Work = ScopeEvents & { readonly from: number; readonly to: number };
 
 /**
- * The sum of a scope's latest steps. `steps` lists them, so that `sameSteps` can compare them with yesterday's. If
- * `steps` is absent, the trend compares whole hours (`nearestHours`).
+ * The summed events of the latest intervals. `steps` lists these intervals, so that `sameSteps` can compare them with
+ * yesterday's. If `steps` is absent, the trend compares whole hours (`nearestHours`).
  */
 type LatestWork = Work & { readonly steps?: readonly Step[] };
 
@@ -63,8 +66,8 @@ async function trendsOf(engine: Engine, day: Ring, week: Ring): Promise<Trends> 
   const pastSteps = await byScope(day, (step) => step.startsAt < todayFrom && hasRuns(step));
   const pastHours = await byScope(week, (step) => step.startsAt < todayFrom && hasRuns(step));
   const latest = [...today.values()].flatMap((steps) => latestWork(steps, lastEnded, LATEST.attempts) ?? []);
-  // A newcomer is a scope without runs recorded before today, for example because it was too quiet. `trendOf` compares
-  // a newcomer with its longest prefix in `pastHours`.
+  // A newcomer is a topic or prefix without attempts recorded before today, for example because it was too quiet.
+  // `trendOf` compares a newcomer with its longest prefix in `pastHours`.
   const newcomers = latest.filter(({ scope }) => !pastHours.has(scope));
   const nearestFirst = [...pastHours.keys()].filter(isPrefix).sort((a, b) => b.length - a.length);
   const trendOf = (recent: LatestWork): readonly Trend[] => {
@@ -94,8 +97,8 @@ const hasRuns = ({ run }: ScopeEvents): boolean => run.length > 0;
  * @returns undefined if no interval has a finished attempt
  */
 function latestWork(all: readonly Step[], lastEnded: number, enough: number): LatestWork | undefined {
-  // Leaves out the current step, because it has only partly passed and one batch could dominate it. The current step
-  // counts only if no other step within `LATEST.withinMs` has attempts.
+  // Leaves out the current interval, because it has only partly passed and one batch could dominate it. That interval
+  // counts only if no other one within `LATEST.withinMs` has attempts.
   const ended = all.filter(({ startsAt }) => startsAt <= lastEnded);
   const steps = ended.some((step) => hasRuns(step) && step.startsAt > lastEnded - LATEST.withinMs) ? ended : all;
   const newestFirst = steps.toSorted((a, b) => b.startsAt - a.startsAt);
@@ -106,10 +109,10 @@ function latestWork(all: readonly Step[], lastEnded: number, enough: number): La
   let attempts = 0;
   for (const step of newestFirst) {
     if (attempts >= enough || step.startsAt <= lastRunAt - LATEST.withinMs) break;
-    // Scales down the oldest step, so that its many fast attempts cannot hide later slow ones. If 10 attempts are still
-    // needed and the step has 1,000, its weight is 0.01.
-    // A finished job (no ready or leased task) keeps the weight 1. A job's last tasks are often slow, and would look
-    // like a slowdown if they dominated the sample.
+    // Scales down the oldest interval, so that its many fast attempts cannot hide later slow ones. If 10 attempts are
+    // still needed and the interval has 1,000, its weight is 0.01.
+    // If the work is finished (no task is ready or leased), the weight stays 1. The last tasks of a job are often slow,
+    // and would look like a slowdown if they dominated the sample.
     const weight = ready + leased > 0 && attempts > 0 ? Math.min(1, (enough - attempts) / attemptsOf(step)) : 1;
     latest.push({ ...step, weight });
     attempts += attemptsOf(step);
@@ -117,15 +120,15 @@ function latestWork(all: readonly Step[], lastEnded: number, enough: number): La
   const work = workOf(latest);
   if (ready + leased > 0 || lastRunAt >= stepOf('7d', lastEnded))
     return work.from > lastEnded - LATEST.withinMs ? { ...work, steps: latest } : work;
-  // The job has finished, so its sample is extended back to the full hour. The baseline from `nearestHours` has whole
-  // hours too. Otherwise only the end of today's job would be compared with all of yesterday's job.
+  // The work is finished, so this extends the sample back to the start of its first hour. The baseline from
+  // `nearestHours` has whole hours too. Otherwise the end of today's job would be compared with all of yesterday's job.
   return workOf(steps.filter(({ startsAt }) => startsAt >= stepOf('7d', work.from)));
 }
 
 /**
- * Sums up the steps exactly one day before `recent.steps`, with the same weights. Both samples then cover the same
- * minutes, so an hourly batch is in both or in neither.
- * @returns undefined if those steps have fewer than `EARLIER.attempts` attempts
+ * Sums up the intervals exactly one day before those of `recent`, with the same weights. Both samples then cover the
+ * same minutes, so an hourly batch is in both or in neither.
+ * @returns undefined if those intervals have fewer than `EARLIER.attempts` attempts
  */
 function sameSteps(past: readonly Step[], recent: LatestWork): Work | undefined {
   const same = past.flatMap((step) => {
@@ -138,7 +141,7 @@ function sameSteps(past: readonly Step[], recent: LatestWork): Work | undefined 
 /**
  * Builds the baseline for `recent` from whole hours. If `recent` ran from 9:20 to 10:40, sums up 9:00 to 11:00 of the
  * day before. If those hours have too few attempts, adds the nearest other hours (see `EARLIER`).
- * @param hours the past hours in which one scope had attempts. Must not be empty
+ * @param hours the past hours in which one topic or prefix had attempts. Must not be empty
  */
 function nearestHours(hours: readonly Step[], recent: Work): Work {
   const [from, to] = [stepOf('7d', recent.from - DAY_MS), stepOf('7d', recent.to - DAY_MS)];

@@ -118,7 +118,7 @@ function firstRetry({ state }: Engine, { name, logs }: Topic): TaskRow | undefin
   return firstRows(state, places).find(({ status, dueAt }) => status === 'ready' && dueAt !== null);
 }
 
-/** The rows of the leading keys that fit into one step. */
+/** Returns the task rows of the first `keys`, as many as fit into the byte limit of one step. */
 const firstRows = (state: State, keys: readonly KeyOf<'task'>[]): readonly TaskRow[] =>
   state.all(
     'task',

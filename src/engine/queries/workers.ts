@@ -86,7 +86,7 @@ export const workers = (engine: Engine): Promise<WorkerList> =>
       best.add(lease, -lease.leasedAt);
     });
     const oldest = await mapLeasedRows(engine, best.take(), infoOf);
-    // Leaves out the waiting calls of other servers, because each server lists its own waiting workers.
+    // Leaves out the lease calls that other servers have passed on, because each server lists its own waiting workers.
     const polls = [...scheduler.waiters].flatMap(({ isPeer, request }) => (isPeer ? [] : request));
     const idle = { leases: 0, topics: 0, waiting: 0, completed: 0, failed: 0 };
     const entries: readonly WorkerInfo[] = [

@@ -1,6 +1,7 @@
 /**
  * The completion scanner is a slow walk over the checkpoint table. For each active log, it reads the tasks between the
- * completion cursor and the scan cursor. It finds stalled tasks, stuck cursors, and logs that the index lacks.
+ * completion cursor and the scan cursor. It finds stalled tasks, stuck cursors, and logs that the indexes lack. The
+ * table is divided into *slices*, as many as there are shards. A *pass* is one walk through a slice.
  *
  * Timers and wake-ups normally keep tasks moving, but they live in memory, and a bug can lose one. The scanner reads
  * only the store, so it still finds the overdue work. See docs/adr/0012-the-completion-scanner.md.
@@ -31,10 +32,10 @@ import type { Service, ServiceContext } from './service.ts';
 /** The maximum delay before the first page after a start, and before the retry of a failed page. */
 const START_DELAY_MS = 10_000;
 
-/** A query for one row takes about as much processor time as this many rows of a page. */
+/** What one query costs of the budget `rowsPerSecond`: it takes about as much CPU time as this many rows of a page. */
 const QUERY_ROWS = 10;
 
-/** The cost of one query for tasks, in rows of the budget. A large row counts as several. */
+/** What one query for tasks costs of the budget `rowsPerSecond`. A large row counts as several. */
 const costOfQuery = (rows: number, rowBytes: number): number =>
   Math.ceil(Math.max(QUERY_ROWS, rows, (rows * rowBytes) / KNOBS.largeRowBytes));
 
@@ -43,9 +44,9 @@ const NO_FINDINGS: Findings = { stalledIds: [], isCursorStuck: false };
 
 /** The scanner's interface to the rescuers (`rescuer.ts`), which do the repairs. */
 export interface Rescuers {
-  /** Sends each suspect to the rescuer on its topic's owner. */
+  /** Sends each suspect (a log that may need a repair) to the rescuer on its topic's owner. */
   rescue(suspects: readonly Suspect[]): Promise<unknown>;
-  /** Makes this server's rescuer check its system timers. */
+  /** Makes this server's rescuer check that its timer queues and services have not lost their callbacks. */
   checkTimers(): Promise<void>;
 }
 
@@ -79,8 +80,7 @@ export class CompletionScanner implements Service {
   }
 
   /**
-   * Scans one page of the slice that is due first, and stores the position. The walk divides the checkpoint table into
-   * as many slices as there are shards.
+   * Scans one page of the checkpoint table, in the slice (part of the table) that is due first. Stores the position.
    * @returns the pause before the next page
    */
   async #scanNextPage(): Promise<number> {
@@ -105,12 +105,13 @@ export class CompletionScanner implements Service {
     const after = progress.afterTopic === '' ? null : progress.afterTopic;
     const startedAt = after === null ? env.now() : progress.startedAt;
     const { rows, next } = await store.checkpoints.page(progress.shard, after, KNOBS.scannerPageRows);
-    // Charges a full page by its limit, because `rows` omits some rows that the store has read, such as settings.
+    // Charges the budget for the page's row limit, unless this is the last page. `rows.length` would be too low,
+    // because it omits some rows that the store has read, such as settings.
     await this.#spend(next === null ? rows.length : KNOBS.scannerPageRows);
     const suspects = await this.#suspectsAmong(rows.filter(isActive));
     if (suspects.length > 0) await this.#rescuers.rescue(suspects);
-    // Checks this server's timers after each pass. `rescue` checks them too, but never runs on a server without active
-    // logs. Such a server can still lose the timer for its schedules.
+    // Checks this server's timers after the last page of a slice. `rescue` checks them too, but never runs on a server
+    // without active logs. Such a server can still lose the timer for its schedules.
     if (next === null) await this.#rescuers.checkTimers();
 
     const position = {
@@ -129,10 +130,10 @@ export class CompletionScanner implements Service {
   }
 
   /**
-   * Returns when a slice is due to be scanned. The earliest slice goes first. The first matching case applies:
-   * - Its last page failed: the time of the failure, so that a failing slice cannot starve the others.
-   * - Its pass is unfinished: 0, to go first.
-   * - `lastFinishedAt` is null or in the future: 1, to go next.
+   * Returns when a slice of the checkpoint table is due to be scanned. The earliest slice goes first.
+   * - If its last page failed: the time of the failure, so that a failing slice cannot starve the others.
+   * - Else if it is partly scanned: 0, to go first.
+   * - Else if `lastFinishedAt` is null or in the future: 1, to go next.
    * - Otherwise: `intervalMs` after `lastFinishedAt`.
    */
   #dueAt({ shard, afterTopic, lastFinishedAt }: ScannerRow): number {
@@ -144,8 +145,8 @@ export class CompletionScanner implements Service {
   }
 
   /**
-   * Returns a suspect for each log, even for one that looks healthy. Only the owner can see whether a timer or a
-   * wake-up is missing.
+   * Examines each log, and returns a report (`Suspect`) for its owner, even if the log looks healthy. Only the owner
+   * can see whether a timer or a wake-up is missing.
    */
   async #suspectsAmong(logs: readonly CheckpointRow[]): Promise<readonly Suspect[]> {
     if (logs.length === 0) return [];
@@ -155,8 +156,8 @@ export class CompletionScanner implements Service {
       // The index is unavailable, so this reports all logs as unindexed. Their owners check the index again.
       return logs;
     });
-    // Each log costs two reads: the check of its index entries here, and the owner's own read of its checkpoint.
-    // On a remote store, each of these reads is a query.
+    // Charges the budget two reads for each log: the check of its index entries here, and the owner's own read of its
+    // checkpoint. On a remote store, each of these reads is a query.
     await this.#spend(2 * logs.length * (engine.commits.isRemote ? QUERY_ROWS : 1));
     const suspects: Suspect[] = [];
     for (const log of logs) {
@@ -169,7 +170,7 @@ export class CompletionScanner implements Service {
     return suspects;
   }
 
-  /** Lets the pass go on after a log whose tasks cannot be read. Rethrows any other error. */
+  /** Lets the scan go on after a log whose tasks are unavailable or damaged. Rethrows any other error. */
   #skipUnreadable(log: CheckpointRow, error: unknown): Findings {
     const { engine, warn } = this.#context;
     if (error instanceof StoreUnavailableError) {
@@ -184,8 +185,9 @@ export class CompletionScanner implements Service {
   }
 
   /**
-   * Looks for an overdue delayed task before the log's `wakeAt`. On Cassandra, the markers of deleted tasks can fill
-   * the first page. The scanner reads on only if the log has no `wakeAt`, which proves that its tasks are hidden.
+   * Looks for an overdue delayed task that the promoter would miss, because it is due before the log's `wakeAt`. On
+   * Cassandra, tombstones can leave the first page empty. The scanner then reads further pages only if `wakeAt` is
+   * null, because in that case the promoter would miss every delayed task of the log.
    */
   async #readFirstDelayed(log: CheckpointRow): Promise<Findings> {
     const { loader, env } = this.#context.engine;
@@ -229,9 +231,9 @@ export class CompletionScanner implements Service {
 }
 
 /**
- * Returns the ranges of ids that one pass reads in a log. For a long log, these are the first range and a random
- * sample. A later pass finds a stalled task outside the sample: in another sample, or when the completion cursor
- * reaches it.
+ * Returns the ranges of ids between a log's cursors that the scanner reads in one visit. If there are too many, it
+ * takes the first range and a random sample. A later visit finds a stalled task outside the sample: in another sample,
+ * or when the completion cursor reaches that task.
  */
 function rangesToRead(log: CheckpointRow, random: () => number): readonly { from: number; to: number }[] {
   const size = stepSize(log, log.completionCursor);

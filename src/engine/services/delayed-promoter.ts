@@ -1,6 +1,4 @@
-/**
- * The delayed promoter moves delayed tasks into the logs of their topic when they are due. A topic's timer starts it.
- */
+/** The delayed promoter moves delayed tasks into their logs when they are due. A timer for each topic starts it. */
 import { DELAYED_TIER, type KeyOf } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
 import { type DelayedRun, nextTick } from '../scheduling/scheduler.ts';
@@ -36,14 +34,14 @@ async function promotePage(engine: Engine, topic: string, run: DelayedRun): Prom
   if (log === undefined) return null;
   // Sends the topic's unsent changes to the store, so that the read below sees them.
   if (state.changedTopics.has(log.topic)) engine.commits.flush();
-  // Reading from the cursor avoids the tombstones that Cassandra keeps for the rows already moved. But if a new task is
-  // due before the cursor, the read must start earlier, at `wakeAt`.
+  // Continues at `cursor`, where the last page ended, to skip Cassandra's tombstones of the rows already moved. But if
+  // a new task is due before the cursor, starts earlier, at `wakeAt`.
   const first = { topic, dueAt: log.wakeAt ?? 0, uid: '' };
   const from = cursor !== null && cursor.dueAt < run.nextAt ? cursor : first;
   run.nextAt = Number.POSITIVE_INFINITY;
   const page = await loader.readDelayedKeys(log, from);
   return engine.step(topic, () => {
-    // A stopping server leaves the page to the next owner. Waiting for the rows of all topics could delay its exit.
+    // A stopping server leaves the page to the next owner, because loading the rows could delay its exit.
     if (state.topics.get(topic) !== log.topic || scheduler.waiters.isStopped) return null;
     const now = env.now();
     const left = state.all('delayed', page.keys);

@@ -15,9 +15,9 @@ import type { ServiceContext } from './service.ts';
 
 /** How many topics, and how many prefixes, the recorder counts in memory beyond those that fit into a history row. */
 const RUNNERS_UP = 200;
-/** The factor by which the weight of a scope decays in each interval. */
+/** The factor by which each entry of `HistoryRecorder.#weights` decays every ten seconds. */
 const DECAY = 0.9;
-/** Multiplies the weight of a scope that is already recorded, so that equally busy scopes do not displace it. */
+/** Boosts the weight of an already recorded topic or prefix, so that equally busy ones do not displace it. */
 const INCUMBENT = 1.5;
 /**
  * The delay between the end of an interval and its recording. It allows for small differences between the servers'
@@ -30,8 +30,8 @@ interface Draft {
   readonly row: Omit<HistoryRow, 'value'>;
   readonly recorded: readonly ScopeEvents[];
   /**
-   * The events of the next busiest scopes, for which the row has no room. The recorder keeps counting them in memory,
-   * so that such a scope can enter the row later with its full count.
+   * The events of the next busiest topics and prefixes, for which the row has no room. The recorder keeps counting them
+   * in memory, so that they can enter the row later with their full counts.
    */
   readonly runnersUp: readonly ScopeEvents[];
   readonly followsOutage: boolean;
@@ -46,9 +46,9 @@ export class HistoryRecorder {
   readonly #run: ServiceContext['run'];
   readonly #servers: Pick<Queue, 'recentEvents' | 'backlogs'>;
   /**
-   * The weight of each tracked scope: its load (`loadOf`), decaying over time.
-   * - Only a busier scope can displace an entry. So a stuck topic without events keeps its chart.
-   * - The map also holds `RUNNERS_UP` scopes without a chart. So a new scope can gain weight over several intervals.
+   * The weight of each tracked topic or prefix: its load (`loadOf`), decaying over time. The heaviest get a chart.
+   * - An entry leaves only when a busier one displaces it. So a stuck topic without events keeps its chart.
+   * - The map also holds `RUNNERS_UP` entries without a chart. So a new topic can gain weight over several intervals.
    */
   #weights: ReadonlyMap<string, number> = new Map();
   /**
@@ -58,7 +58,7 @@ export class HistoryRecorder {
   #yesterday = { hour: Number.NaN, scopes: [] as readonly string[] };
   /** For each span of the charts, the last draft that this server has written to the table `history`. */
   readonly #drafts = new Map<HistorySpan, Draft>();
-  /** The start and the counts of the last recorded interval. */
+  /** The last recorded interval: its start time, and its task counts as JSON. */
   #last = { at: Number.NEGATIVE_INFINITY, counts: '' };
 
   constructor({ engine, run }: ServiceContext) {
@@ -81,7 +81,7 @@ export class HistoryRecorder {
   /** Records all intervals that are not recorded yet. @param latest the start of the last interval that has ended */
   async #record(latest: number): Promise<void> {
     if (this.#weights.size === 0) await this.#restoreScopes(latest);
-    // Rewinds if the clock was set back. Otherwise nothing would be recorded until the clock has caught up.
+    // Moves `#last` back if the clock was set back. Otherwise nothing would be recorded until the clock has caught up.
     if (this.#last.at > latest) this.#last = { at: latest - INTERVAL_MS, counts: '' };
     const { intervals } = await this.#servers.recentEvents({ scopes: scopesOf([...this.#drafts.values()]) });
     const due = intervals.filter(({ at }) => at > this.#last.at && at <= latest);
@@ -147,7 +147,7 @@ export class HistoryRecorder {
     return { row, recorded, runnersUp: busiest(others, RUNNERS_UP, loadOf), followsOutage };
   }
 
-  /** Restores the scopes that an earlier server has recorded within the last two hours. */
+  /** Starts `#weights` with the topics and prefixes that were recorded in this hour or the previous one. */
   async #restoreScopes(now: number): Promise<void> {
     const names = (await this.#readHours(now, 1, 0)).map(({ scope }) => scope);
     this.#weights = new Map(['*', ...names].map((scope) => [scope, 0]));
@@ -159,7 +159,7 @@ export class HistoryRecorder {
     this.#yesterday = { hour, scopes: busiest(sums, RECORDED, loadOf).map(({ scope }) => scope) };
   }
 
-  /** Reads the samples of the ring `7d`, between `from` and `to` hours before `now`, inclusive. */
+  /** Reads the samples of the hourly history rows, between `from` and `to` hours before `now`, inclusive. */
   async #readHours(now: number, from: number, to: number): Promise<readonly Sample[]> {
     const hours = Array.from(
       { length: from - to + 1 },
@@ -187,8 +187,8 @@ const scopesOf = (drafts: readonly Draft[]): readonly string[] =>
   [...new Set(drafts.flatMap(({ recorded }) => recorded.map(({ scope }) => scope)))].sort();
 
 /**
- * Ignores the error `not-owner`, which occurs during a failover. The servers keep their activity for a minute, so the
- * next step can still record it.
+ * Ignores the error `not-owner`, which occurs during a failover. The servers keep their events for a minute, so the
+ * recorder's next run can still collect them.
  */
 function ignoreFailover(error: unknown): void {
   if (!(error instanceof QueueError && error.code === 'not-owner')) throw error;

@@ -1,6 +1,6 @@
 /**
- * The checks of the active index and the timer index, for `rescuer.ts`. They read only checkpoints, so they need not
- * load healthy topics.
+ * The checks of the active index and the timer index, for `rescuer.ts`. They read the stored rows directly, so they
+ * need not load healthy topics into memory.
  */
 import { isDeepStrictEqual } from 'node:util';
 import { hasLimits } from '../../core/allowance.ts';
@@ -14,13 +14,16 @@ import { waitsFor } from '../state/ordered-topics.ts';
 import { dueTime } from '../state/task-row.ts';
 import { areMarksAhead } from '../state/trim-marks.ts';
 
-/** The checks trust a timer due within this time. It soon loads its topic, and a clock jump may have delayed it. */
+/**
+ * A log's timer that is due within this time counts as correct. It will soon load the topic anyway, and a clock jump
+ * may explain why it is later than the work.
+ */
 const DISTANT_TIMER_MS = 180_000;
 
 /**
- * Finds logs whose work no server would find: their index entries are missing or wrong, or the readers of the indexes
- * have missed them.
- * @param suspects logs of shards that this server serves
+ * Finds logs whose work no server would find: their index entries are missing or wrong, or the feeder or the timer
+ * reader has missed those entries.
+ * @param suspects the logs to check. They belong to shards that this server serves
  * @param readsTimers whether the timer reader is at work on a shard
  */
 export async function indexSymptoms(
@@ -44,7 +47,7 @@ export async function indexSymptoms(
     const { log } = one;
     if (state.topics.has(log.topic) || engine.loader.slowLoads.has(log.topic)) return [];
     if (one.hasUntimedTask || isLost(engine, log, readsTimers)) return symptomOf(engine, log, [log.version]);
-    // A missing index entry explains why the feeder has missed the log. It is one fault, and is reported below.
+    // Skips the check of the feeder if the log is missing from the index. The loop below reports that fault.
     if (unindexed.some((other) => isSameLog(other, log))) return [];
     return isMissedByFeeder(engine, one) ? wakeUpSymptomOf(engine, one) : [];
   });
@@ -57,7 +60,10 @@ export async function indexSymptoms(
 
 const isSameLog = (a: KeyOf<'checkpoint'>, b: KeyOf<'checkpoint'>): boolean => a.topic === b.topic && a.tier === b.tier;
 
-/** Returns the checkpoints of resident suspects. Skips changed topics, which get their entries with the next commit. */
+/**
+ * Returns the checkpoints of those `suspects` that are in memory. Skips topics with unsent changes, because their index
+ * entries are updated only with the next commit.
+ */
 const committedLogs = ({ state }: Engine, suspects: readonly Suspect[]): readonly CheckpointRow[] =>
   suspects.flatMap(({ topic, tier }) => {
     const log = state.topics.get(topic)?.find(tier);
@@ -73,7 +79,7 @@ function lacksEntry({ state, store }: Engine, log: CheckpointRow): boolean {
 interface StoredLog {
   readonly log: CheckpointRow;
   settings: TopicSettings;
-  /** The checkpoints of the log's topic that were read. */
+  /** All checkpoints of the log's topic if `readLogs` has fetched them, otherwise only `log`. */
   logs: readonly CheckpointRow[];
   hasUntimedTask?: boolean;
 }
@@ -113,8 +119,8 @@ async function isUntimed({ loader, env }: Engine, log: CheckpointRow, id: number
 }
 
 /**
- * Whether a checkpoint needs a correction that is no sign of a bug, and so does not count as a repair:
- * - Its `trimMarks` lie in the future, because the clock was ahead.
+ * Whether a checkpoint is outdated for a harmless reason. Its correction then does not count as a repair.
+ * - Its `trimMarks` (the times from which retention counts) lie in the future, because the clock was ahead.
  * - Its `lane` is out of date (`hasOldLane`).
  */
 const isOutdated = ({ env }: Engine, { log, settings }: StoredLog): boolean =>
@@ -139,8 +145,9 @@ function isLost(engine: Engine, log: CheckpointRow, readsTimers: (shard: number)
 }
 
 /**
- * Like `isMissedByFeeder`, before the topic's own settings are read. They can lift any inherited limit except a pause.
- * So this check assumes the default settings, unless the topic is paused or a timer will soon load it anyway.
+ * Like `isMissedByFeeder`, when only the inherited settings are known. The topic's own settings could lift any
+ * inherited limit except a pause. So this check assumes the default settings, which have no limits. It keeps the
+ * inherited settings if they pause the topic, or if a timer will soon load the topic anyway.
  */
 function mayBeMissedByFeeder(engine: Engine, stored: StoredLog): boolean {
   const { log, settings } = stored;
@@ -148,7 +155,7 @@ function mayBeMissedByFeeder(engine: Engine, stored: StoredLog): boolean {
   return isMissedByFeeder(engine, isLoadedSoon || settings.paused ? stored : { ...stored, settings: DEFAULT_SETTINGS });
 }
 
-/** Whether the feeder or a waiting call has missed an evicted log's ready tasks, and no setting explains that. */
+/** Whether an evicted log has tasks that its settings allow to lease, but the feeder or a waiting call missed them. */
 function isMissedByFeeder({ feeder, store, env }: Engine, stored: StoredLog): boolean {
   const { log, settings } = stored;
   if (settings.paused || waitsFor(stored) !== null || mayAwaitTimer(stored, env.now())) return false;
@@ -174,7 +181,7 @@ function wakeUpSymptomOf(engine: Engine, { log, logs, settings }: StoredLog): Sy
     withTopics(engine, [log.topic], ([topic]) => {
       if (topic === undefined || !scheduler.isLeasable(topic, null)) return false;
       state.undo.afterDecision(() => scheduler.admit(topic));
-      // A change since the check may be what has made the topic leasable. Then no wake-up was lost.
+      // Counts no repair if the topic has changed since the check, because that change may have made it leasable.
       const hasChanged = logs.some(({ tier, version }) => topic.find(tier)?.version !== version);
       return !hasChanged && isDeepStrictEqual(topic.settings, settings);
     });

@@ -22,8 +22,8 @@ const NO_JITTER = 1;
 /** How long a job may start keys in one turn of the event loop. */
 const START_MS = 3;
 /**
- * A prefix may hold all slots but this share for each slash in it. Of 200 slots, `tenants/*` may hold 190, and
- * `tenants/a/*` 180. A step can wait long behind its tenant's other steps, so no tenant may hold all slots (Q10).
+ * The share of a job's slots that a prefix must leave to other keys, for each slash in the prefix. Of 200 slots,
+ * `tenants/*` may hold 190, and `tenants/a/*` 180. Otherwise one tenant's waiting steps could hold all slots (Q10).
  */
 const SHARE_FOR_OTHERS = 1 / 20;
 
@@ -53,7 +53,7 @@ export class KeyedJob implements Service, SystemTimer {
   readonly #line = new FairLine<string>();
   /** Running keys. A key maps to true if it was added again while it ran. */
   readonly #running = new Map<string, boolean>();
-  /** The number of slots that the keys below each prefix hold, also during their back-off. */
+  /** For each prefix, the number of slots that its keys hold. Keys in their back-off count too. */
   readonly #slotsBelow = new Map<string, number>();
   /** How often each key has failed in a row. */
   readonly #failures = new Map<string, number>();

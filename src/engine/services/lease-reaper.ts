@@ -1,6 +1,7 @@
 /**
  * The lease reaper handles open tasks whose deadline has passed. It returns a task to its topic when the lease runs
- * out, makes a retry ready when its back-off is over, and ends a task that has expired. A topic's timer starts it.
+ * out, makes a retry ready when its back-off is over, and ends a task that has expired. A timer for each topic starts
+ * the reaper.
  */
 import { DEAD_TIER } from '../../core/bounds.ts';
 import type { TaskRow } from '../../storage/tables.ts';
@@ -13,7 +14,7 @@ import { changed, dueTime, endsAtTimeOut } from '../state/task-row.ts';
 import type { Log } from '../state/topic.ts';
 import { end, expire } from '../state/transitions.ts';
 
-/** How long the reaper postpones an overdue lease whose report arrived in time, but is still being processed. */
+/** How long the reaper postpones an overdue lease whose settlement arrived in time, but is still being processed. */
 const PENDING_REPORT_MS = 500;
 /**
  * How long the reaper waits after `maxRunMs` for the worker to report the time-out itself. An unreported time-out looks
@@ -48,7 +49,10 @@ export async function reapLeases(engine: Engine, name: string): Promise<boolean>
   return false;
 }
 
-/** Applies the deadline of a task if it has passed. Otherwise records the deadline for the next run. */
+/**
+ * Ends a task's lease or back-off, or expires the task, if its deadline has passed. Otherwise records the deadline in
+ * `log.open` for a later run.
+ */
 export function handleDeadline(engine: Engine, log: Log, row: TaskRow, now: number): void {
   const { state } = engine;
   let at = dueTime(row);

@@ -2,7 +2,7 @@
  * The prefix cleaner frees the row of a prefix that has no settings left, for example after a pause and a resume. That
  * releases the prefix's memory on all servers, and its part of the API key's quota (Q10).
  *
- * It first waits for `KNOBS.emptyPrefixMs`, so that the call that emptied the row has time to send it to the peers.
+ * The cleaner first waits for `KNOBS.emptyPrefixMs`, so that the emptied row can reach the other servers.
  */
 import type { PrefixRow } from '../../storage/tables.ts';
 import { cleanLater, putSlot } from '../commands/prefix-settings.ts';
@@ -18,7 +18,7 @@ export async function cleanPrefix(engine: Engine, prefix: string): Promise<void>
       if (state.get('prefix', { slot: empty.slot })?.version === empty.version) putSlot(engine, empty.slot, FREE_SLOT);
     });
   }
-  // Tries again later if the row is still there. Every server does so, because any may become the row's owner.
+  // Tries again later if the row is still there. Every server keeps this timer, because any may become the row's owner.
   cleanLater(engine, prefix);
 }
 

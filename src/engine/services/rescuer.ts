@@ -25,7 +25,7 @@ import { handleDeadline } from './lease-reaper.ts';
 import { countRepair } from './scanner-progress.ts';
 import type { ServiceContext } from './service.ts';
 
-/** The pause before a symptom is checked again. It exceeds the second that a timer may need to notice a clock jump. */
+/** The pause before a symptom is checked again. It exceeds one second, which timers may need to notice a clock jump. */
 const CONFIRM_MS = 3_000;
 
 /** The services to which the rescuer hands overdue work. */
@@ -53,7 +53,7 @@ export class Rescuer {
   }
 
   /**
-   * Repairs the suspects that this server owns, and ignores the others. It also checks the system timers.
+   * Examines the logs in `suspects` that this server owns, and repairs their faults. It also checks `#systemTimers`.
    * @param schedules the names of overdue schedules
    */
   async rescue(suspects: readonly Suspect[], schedules: readonly string[] = []): Promise<void> {
@@ -71,7 +71,7 @@ export class Rescuer {
     }
   }
 
-  /** Returns the symptoms by their names. It skips the topics whose partitions are unavailable. */
+  /** Returns all symptoms (signs of overdue work), keyed by topic and description. Skips unavailable topics. */
   async #examine(suspects: readonly Suspect[], schedules: readonly string[]): Promise<ReadonlyMap<string, Symptom>> {
     const found = new Map<string, Symptom>();
     const examine = async (some: readonly Suspect[]): Promise<void> => {
@@ -128,8 +128,8 @@ export class Rescuer {
   }
 
   /**
-   * Finds overdue system timers. Their `repair` only confirms that the timer is still overdue. The actual fix is in
-   * `rescue`, which restarts all system timers after any repair.
+   * Finds the overdue timers among `#systemTimers`. Their `repair` only confirms that the timer is still overdue. The
+   * actual fix is in `rescue`, which restarts all system timers after any repair.
    */
   #systemTimerSymptoms(): readonly Symptom[] {
     return this.#systemTimers.flatMap(([name, queue]): readonly Symptom[] => {

@@ -1,9 +1,10 @@
 /**
- * The run recorder copies the outcomes of a schedule's last runs into its row. A topic deletes a settled task
- * after an hour by default, but an operator looks at a nightly schedule in the morning.
+ * The run recorder copies the outcomes of a schedule's last runs into the schedule's row. A topic deletes a settled
+ * task after an hour by default, but an operator looks at a nightly schedule in the morning.
  *
- * It polls, because another server may own the topic. It makes one call at a time, however many schedules exist (Q10).
- * It also reports overdue schedules to the rescuer, so that the completion scanner need not read all schedules again.
+ * The recorder polls the tasks of these runs, because another server may own their topic. It makes one call at a time,
+ * however many schedules exist (Q10). It also reports overdue schedules to the rescuer, so that the completion scanner
+ * need not read all schedules again.
  */
 import { QueueError } from '../../core/errors.ts';
 import { formatRuns, parseRuns, type Run, type ScheduleRow } from '../../core/schedule.ts';
@@ -34,7 +35,8 @@ async function recordRunsOf(context: ServiceContext, row: ScheduleRow): Promise<
   if (lastTasks === row.lastTasks) return;
   const record = (): void => {
     const stored = engine.owns('schedule', {}) ? engine.state.get('schedule', { name: row.name }) : null;
-    // Skips a schedule that is firing, because a change would make it repeat its enqueue. The next pass catches up.
+    // Skips a schedule that is firing, because a change of its row would make the firing repeat its enqueue. The
+    // recorder's next run stores the outcomes.
     const isFiring = stored?.nextAt != null && stored.nextAt <= engine.env.now();
     if (stored?.lastTasks === row.lastTasks && !isFiring)
       engine.state.put('schedule', stored, changed(stored, { lastTasks }));

@@ -1,6 +1,6 @@
 /**
- * The table `scanner` has one row for each shard. It stores the completion scanner's position in one slice of the
- * checkpoint table, and the repair counts of the shard's owners.
+ * The table `scanner` has one row for each shard. The row stores the completion scanner's position in one *slice*: the
+ * part of the checkpoint table that the shard's owner scans. It also counts the repairs by the shard's owners.
  */
 import type { ScannerStatus } from '../../api/types.ts';
 import type { ScannerRow } from '../../storage/tables.ts';
@@ -14,7 +14,7 @@ const UNWALKED = {
 
 const slicesOf = ({ store }: Engine) => Array.from({ length: store.shards }, (_, shard) => ({ shard }));
 
-/** Parses a slice's repair counts. Unreadable counts restart at 0, so that they cannot stop the scanner. */
+/** Parses a `scanner` row's repair counts. Unreadable counts restart at 0, so that they cannot stop the scanner. */
 function repairsOf({ repairs }: ScannerRow): Repairs {
   try {
     return { ...NO_REPAIRS, ...JSON.parse(repairs) };
@@ -23,7 +23,7 @@ function repairsOf({ repairs }: ScannerRow): Repairs {
   }
 }
 
-/** The progress of each slice that this server walks. A slice that was never walked has version 0. */
+/** Returns the `scanner` rows of this server's shards. For a shard without a stored row, returns one with version 0. */
 export function ownedSlices(engine: Engine): Promise<readonly ScannerRow[]> {
   const read = (): readonly ScannerRow[] => {
     const owned = slicesOf(engine).filter((key) => engine.owns('scanner', key));
@@ -33,7 +33,7 @@ export function ownedSlices(engine: Engine): Promise<readonly ScannerRow[]> {
   return engine.execute(read, () => false);
 }
 
-/** Changes the row of a slice, in the running decision. @param change returns null to leave the row as it is */
+/** Changes a shard's `scanner` row, in the running decision. @param change returns null to leave the row as it is */
 export function changeSlice(
   { state }: Engine,
   shard: number,
@@ -59,7 +59,7 @@ export function countRepair(engine: Engine, kind: keyof Repairs): Promise<void> 
   return engine.execute(count, () => false);
 }
 
-/** Sums up the stored progress of all slices, so every server gives the same answer. */
+/** Sums up the stored `scanner` rows of all shards, so every server gives the same answer. */
 export async function scannerStatus(engine: Engine): Promise<ScannerStatus> {
   const slices = await engine.store.read('scanner', slicesOf(engine));
   const walked = slices.filter((slice) => slice !== null);

@@ -15,7 +15,7 @@ import { type Log, taskIn } from '../state/topic.ts';
 import { Deadlines, UNRECORDED } from '../util/deadlines.ts';
 import { handleDeadline } from './lease-reaper.ts';
 
-/** Expires the due tasks of one block in each log of a topic. @returns whether more blocks are due */
+/** In each log of a topic, expires the due tasks of one block of ids. @returns whether more blocks are due */
 export async function expireTasks(engine: Engine, name: string): Promise<boolean> {
   const { state, env, scheduler } = engine;
   const topic = state.topics.get(name);
@@ -29,7 +29,7 @@ export async function expireTasks(engine: Engine, name: string): Promise<boolean
   return isMore;
 }
 
-/** Expires the due tasks of the block that has been due for longest. @returns whether more blocks are due */
+/** Expires the due tasks in the block of ids that has been due for longest. @returns whether more blocks are due */
 async function expireBlock(engine: Engine, log: Log): Promise<boolean> {
   const { state, env } = engine;
   const { name } = log.topic;
@@ -65,18 +65,19 @@ function markAllBlocksDue({ state }: Engine, log: Log): Deadlines {
   return expiries;
 }
 
-/** How far the expirer is in a block. A block of large tasks takes several steps. */
+/** How far the expirer is in a block of ids. A block of large tasks takes several steps. */
 interface Progress {
   readonly from: number;
   /** The earliest expiry time among the remaining tasks that the expirer has read. */
   readonly earliest: number;
   /**
-   * The block's deadline before the first step. If it has changed by the last step, that step does not overwrite it.
+   * The block's entry in `expiries` before the first step. If another call changes that entry meanwhile, the expirer
+   * keeps the new value, and so reads the block again.
    */
   readonly dueAt: number;
 }
 
-/** Expires the due tasks in the next part of a block. @returns where to continue. Null: the block is finished */
+/** Expires the due tasks in the next part of a block of ids. @returns where to continue. Null: the block is finished */
 function expireStep(
   engine: Engine,
   log: Log,
@@ -87,7 +88,8 @@ function expireStep(
 ): Progress | null {
   const now = engine.env.now();
   const from = Math.max(start.from, log.scanCursor);
-  // The block can grow during the step: an expired task releases the debounced task that has waited for it.
+  // A function, because the log can grow during the step: an expired task releases the debounced task that has waited
+  // for it.
   const blockEnd = (): number => Math.min((block + 1) * KNOBS.stepRows, log.nextId);
   const to = Math.min(blockEnd(), from + maxRows, from + stepSize(log, from));
   const due: TaskRow[] = [];
