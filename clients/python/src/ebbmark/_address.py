@@ -16,17 +16,17 @@ class Address(NamedTuple):
     host: str
     port: int
     authority: str
-    """Host and port as the address has them."""
+    """Host and port as written in the URL."""
     path: str
     login: str | None
-    """User and password."""
+    """`user:password`, if the URL has a user."""
 
     def __str__(self) -> str:
         return f"{'https' if self.is_tls else 'http'}://{self.authority}{self.path}"
 
 
 def parse_address(text: str, path: str = "url") -> Address:
-    """Raises QueueError `invalid-input`."""
+    """Parses an HTTP or HTTPS URL. Raises QueueError `invalid-input`, which names the setting as `path`."""
     try:
         url = urlsplit(text)
         port = url.port or {"http": 80, "https": 443}[url.scheme]
@@ -36,7 +36,7 @@ def parse_address(text: str, path: str = "url") -> Address:
             return Address(url.scheme == "https", url.hostname, port, authority, url.path.rstrip("/"), login)
     except (ValueError, KeyError, AttributeError):
         pass
-    # The text before an @ may be a password.
+    # Hides the text before an @, because it may be a password.
     shown = repr(re.sub(r"^.*@", "…@", str(text), flags=re.DOTALL))
     raise invalid(path, shown, "the address of a server", '"http://127.0.0.1:8080"')
 

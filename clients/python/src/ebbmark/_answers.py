@@ -1,4 +1,4 @@
-"""Reads an answer: the JSON of a server, one of its problem documents, or the page of a proxy."""
+"""Interprets an HTTP response: the server's JSON, its error document, or the error page of a proxy."""
 
 from __future__ import annotations
 
@@ -19,11 +19,14 @@ _PROXY_REFUSALS = {
     429: "rate-limited",
     431: "headers-too-large",
 }
-"""Any other status of a proxy counts as an outage, such as the 404 of an ingress during a deployment."""
+"""The error code for each status of a proxy. Other statuses count as outages, such as a 404 during a deployment."""
 _WORKER_REFUSALS = {413: "body-too-large"}
-"""One 403 of a firewall must neither end a worker, nor make dead letters of its finished tasks."""
+"""Replaces `_PROXY_REFUSALS` for the calls of workers, so that they retry after all other statuses.
+
+Otherwise one 403 from a firewall would end a worker, or turn its finished tasks into dead letters.
+"""
 _FIELDS = {"/v1/tasks": "tasks", "/v1/leases": "tasks", "/v1/leases/settle": "ack", "/v1/leases/watch": "ended"}
-"""A field of each answer to publishers and workers. A gateway's maintenance page can be JSON with the status 200."""
+"""By path, a field that the server's answer always has. A gateway's maintenance page can be JSON with status 200."""
 
 
 def content_of(answer: Answer, address: Address, path: str) -> Any:
@@ -48,7 +51,7 @@ def _is_own(answer: Answer, content: Any, path: str) -> bool:
 def _problem_of(content: Any) -> QueueError | None:
     try:
         if content["type"] != f"/docs/errors#{content['code']}":
-            return None  # The errors of gateways have a `code` and a `detail` too.
+            return None  # Only `type` identifies Ebbmark: errors of gateways have a `code` and a `detail` too.
         issues = [Issue(one["path"], one["message"], one.get("code")) for one in content.get("errors", [])]
         return queue_error(content["code"], content["detail"], issues)
     except (AttributeError, KeyError, TypeError):

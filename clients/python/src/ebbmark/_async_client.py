@@ -1,4 +1,4 @@
-"""The client for asyncio: its calls are awaited. What each one does stands with its twin in `_client`."""
+"""The client for asyncio. Its methods are documented on their blocking counterparts in `_client`."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ T = TypeVar("T")
 _Returned: TypeAlias = Awaitable[T] | T
 
 _HOLD_SECONDS = 0.005
-"""How long `publish_many` may block the event loop. If the server keeps up, the call has nothing else to await."""
+"""How long `publish_many` runs before it yields to the event loop. With a fast server, it would never yield."""
 
 
 class AsyncClient(base.BaseClient, AsyncOperations):
@@ -76,7 +76,7 @@ class AsyncClient(base.BaseClient, AsyncOperations):
     async def close(self) -> None:
         """See `Client.close`."""
         try:
-            # A cancelled `run` needs one turn to give its tasks back. Closing would fail them.
+            # Yields once, so that a cancelled `run` can release its tasks. Closing would nack them.
             await asyncio.sleep(0)
         finally:
             future = self._begin_close()
@@ -120,9 +120,9 @@ class AsyncPublisher:
         *,
         on_refused: Callable[[QueueError, NewTask], object] | None = None,
     ) -> PublishSummary:
-        """See `Publisher.publish_many`. `on_refused` may be a coroutine function. It can run while the iterable waits.
+        """See `Publisher.publish_many`. `on_refused` may be async, and can run while `tasks` waits for an item.
 
-        An error, or the end of the client, cancels an asynchronous iterable that waits for its next task.
+        After an error, or when the client closes, this cancels an async iterable that waits for its next item.
         """
         core = self._client._use()
         if core.engine.has_stopped:
@@ -214,7 +214,7 @@ class AsyncSubscriber(base.BaseSubscriber[Payload, Result]):
         wait: Duration = 0,
         concurrency: int = 1,
     ) -> None:
-        """See `Subscriber.run_batch`. An aborted signal cancels the handler only if no other task is still open."""
+        """See `Subscriber.run_batch`. After an abort, the handler is cancelled once all its tasks have ended."""
         await run_in_tasks(self._worker(concurrency, size, wait), lambda tasks: _resolved(handler(tasks)))
 
     async def run_in_processes(self, handler: Callable[[Task[Payload]], Result | None], concurrency: int = 1) -> None:
@@ -229,7 +229,7 @@ class AsyncSubscriber(base.BaseSubscriber[Payload, Result]):
             except Exception as error:
                 ended.set_exception(error)
 
-        # Not `to_thread`: its executor has few threads, and this one is busy for as long as the worker lives.
+        # Avoids `to_thread`: its executor has few threads, and the supervisor needs one until the worker ends.
         threading.Thread(target=supervise, name="ebbmark-supervisor", daemon=True).start()
         try:
             await awaited(ended)
@@ -238,14 +238,14 @@ class AsyncSubscriber(base.BaseSubscriber[Payload, Result]):
 
 
 async def _resolved(value: object) -> object:
-    # A coroutine may return another one, as in `return task.snooze(60)`.
+    # Awaits repeatedly, because a coroutine may return another one, as in `return task.snooze(60)`.
     while inspect.isawaitable(value):
         value = await value
     return value
 
 
 async def _supervise(work: Awaitable[None], check: Callable[[], Awaitable[None]]) -> None:
-    """Awaits the work, and calls `check` in each tick. An error of `check` cancels the work."""
+    """Awaits the work, and calls `check` every `TICK_SECONDS`. An error of `check` cancels the work."""
     running = asyncio.ensure_future(work)
     try:
         while (await asyncio.wait({running}, timeout=TICK_SECONDS))[1]:

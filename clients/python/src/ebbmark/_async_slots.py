@@ -1,4 +1,4 @@
-"""Runs the slots of a worker as asyncio tasks."""
+"""Runs a worker's slots as asyncio tasks. A slot is one unit of concurrency: it runs one handler at a time."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from ._worker import GRACE_SECONDS, TICK_SECONDS, Slot, Worker, is_abandoned
 
 BatchHandler: TypeAlias = Callable[[Sequence[AsyncTask[Any]]], Awaitable[object]]
 _Cancels: TypeAlias = weakref.WeakSet[Callable[[], None]]
-"""For each running handler, a function that cancels it if it should stop."""
+"""For each running handler, a function that cancels it if its attempts or its worker have ended."""
 
 
 async def run_in_tasks(worker: Worker, handler: BatchHandler) -> None:
@@ -34,7 +34,7 @@ async def run_in_tasks(worker: Worker, handler: BatchHandler) -> None:
         for cancel in list(cancels):
             cancel()
 
-    # The signal of a settled task does not abort when the worker ends, but its handler may still be running.
+    # Cancels all handlers when the worker ends. An abort would not reach a handler that has already settled its task.
     worker.leasing.ended.add_done_callback(lambda _: _call_soon(loop, cancel_handlers))
 
     async def run(slot: Slot) -> None:
@@ -87,11 +87,14 @@ async def _run_once(worker: Worker, slot: Slot, handler: BatchHandler, cancels: 
     answers: list[Future[None]] = []
 
     async def handle() -> BaseException | None:
-        """Returns the handler's error. The slot settles it a few turns later, so that a shutdown can come first."""
+        """Runs the handler, and settles its results. If the handler raises, returns the error instead.
+
+        The slot nacks the tasks a few loop iterations later, so that a shutdown can release them first.
+        """
         nonlocal fatal, tasks
         core = worker.leasing.core
         now = core.loop.time()
-        # A drain may have begun while other handlers blocked the loop.
+        # Checks again before the start: while other handlers blocked the loop, a drain or an abort may have come.
         is_unwanted = is_abandoned(tasks) or (worker.leasing.is_stopped and not was_stopped)
         if is_unwanted or any(lease.has_waited_too_long(now) or not lease.claim() for lease in leases):
             for lease in leases:
@@ -108,11 +111,11 @@ async def _run_once(worker: Worker, slot: Slot, handler: BatchHandler, cancels: 
         except (KeyboardInterrupt, GeneratorExit):
             raise
         except BaseException as error:
-            # The attempt fails before the worker exits. Otherwise the task would end one worker after the other.
+            # Defers `sys.exit()` until after the nack. A release would let the task end one worker after another.
             fatal = error if isinstance(error, SystemExit) else None
             return None if is_cancelled and isinstance(error, asyncio.CancelledError) else error
         # Settles at once, because other handlers may block the loop beyond a time-out or a deadline.
-        # A loop that shuts down cancels both slot and handler. The handler may then return without its work done.
+        # Skips this if the slot was cancelled, as in a loop's shutdown: the handler may have returned unfinished.
         if not ended.cancelled() and not has_abandoned_jobs():
             worker.leave_handler(slot)
             answers.extend(settle_all(tasks, outcomes))
@@ -126,11 +129,11 @@ async def _run_once(worker: Worker, slot: Slot, handler: BatchHandler, cancels: 
 
     def cancel_if_abandoned() -> None:
         nonlocal is_cancelled
-        # Only once, because a second cancellation would interrupt the handler's cleanup.
+        # Cancels only once, because a second cancellation would interrupt the handler's cleanup.
         if not is_cancelled and (is_abandoned(tasks) or worker.leasing.ended.done()):
             is_cancelled = handling.cancel()
 
-    # A cycle through the signals would keep the payloads and outcomes in memory.
+    # The abort signals get a weak reference, because a cycle would keep the payloads and outcomes in memory.
     weak_cancel = weakref.ref(cancel_if_abandoned)
 
     def on_abort() -> None:

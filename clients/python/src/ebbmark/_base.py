@@ -1,4 +1,4 @@
-"""What both clients share, whether they wait or await."""
+"""The code that the blocking client and the asyncio client share."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ T = TypeVar("T")
 Order: TypeAlias = Literal["fair", "priority"]
 
 DRAIN_SECONDS = 25.0
-"""Kubernetes kills a process 30 s after SIGTERM."""
+"""The default time-out of a drain. Kubernetes kills a process 30 s after SIGTERM."""
 
 
 class BaseClient:
@@ -52,9 +52,9 @@ class BaseClient:
 
         url: the server's address. Without one: EBBMARK_URL, or http://127.0.0.1:8080.
         key: the API key, if the server asks for one. Without one: EBBMARK_KEY, or the file that EBBMARK_KEY_FILE names.
-        timeout: how long the server may take to answer, in seconds, beyond the time that a call waits for something.
+        timeout: how many seconds the server may take to answer, in addition to the wait of a long poll.
         retry_for: how long the client repeats a call, from its first failure on, while the server cannot be reached or
-            is busy. Subscribers try to lease for as long as they live, and to settle for at least their `lease_time`.
+            is busy. Subscribers retry lease calls without limit, and settlements for at least their `lease_time`.
             The server recognises a repeated publish for a day.
         ssl_context: for an https address, if the system's CA certificates are not enough.
 
@@ -78,13 +78,13 @@ class BaseClient:
 
     @property
     def draining(self) -> bool:
-        """Whether the client takes on nothing new any more. Once true, it stays so."""
+        """Whether the client has stopped accepting new work. Once true, it stays true."""
         return self._is_draining
 
     def start_draining(self, timeout: Duration | None = None) -> None:
-        """Takes on nothing new from here on. Returns at once; a signal handler may call this.
+        """Stops leasing tasks and accepting new publishes. Returns at once; a signal handler may call this.
 
-        Loops over subscribers end after the task in hand. Work on tasks in hand goes on, and may still publish.
+        Loops over subscribers end after their current task. Running handlers go on, and may still publish.
 
         timeout: after so many seconds the client aborts the signals of its tasks, gives them back, and closes. Their
             attempts do not count. Without one, the handlers take as long as they need.
@@ -95,7 +95,7 @@ class BaseClient:
             core.engine.submit(core.start_draining, limit)
 
     def health(self) -> Health:
-        """The handlers of all subscribers of this client, for a liveness probe. Any thread may call this."""
+        """Returns the health of all handlers of this client, for a liveness probe. Any thread may call this."""
         health = health_of(self._live_workers())
         return health._replace(healthy=health.healthy and not self._failed_topics)
 
@@ -108,16 +108,16 @@ class BaseClient:
         return None if self._core is None or self._core.engine.is_of_parent else self._core
 
     def _use(self) -> Core:
-        """The core of this process. A process that was forked makes one of its own."""
+        """Returns the client's `Core`, and creates it on first use. A forked process creates its own."""
         if (core := self._live_core()) is None:
             with _engine.starting():
                 if (core := self._live_core()) is None:
                     core = self._core = Core(_engine.current(), self._options, self._is_draining, self._is_closed)
                     if self in handling.get():
-                        # A handler has forked this process, which may therefore publish during a drain.
+                        # A handler has forked this process. Counts it as running, so it may publish during a drain.
                         core.engine.submit(core.count_slots, 1)
                     if self._is_draining:
-                        # `start_draining` takes no lock, so it may have missed this core by a moment.
+                        # Tells the new core to drain or close. `start_draining` takes no lock, and may have missed it.
                         core.engine.submit(core.close_soon if self._is_closed else core.start_draining)
         return core
 
@@ -169,18 +169,18 @@ class BasePublishedTask:
         self.topic = self._topic.name
         self.id = id_of(answer)
         self.deduplicated = answer["deduplicated"]
-        """Whether the topic had a task with this message id already. Then this is that task."""
+        """Whether the topic already had a task with this message id. If so, this object refers to that task."""
         self.settled = answer.get("settled", False)
-        """Whether the task that the topic had already is done, dead, expired or cancelled."""
+        """For a duplicate: whether the existing task is done, dead, expired or cancelled."""
         self.replaced = answer.get("replaced", False)
-        """Whether `on_duplicate` has changed that task. A task that a worker had begun stays as it was."""
+        """Whether `on_duplicate` has changed the existing task. A task that a worker has begun stays as it was."""
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} {self.id} of {self.topic}>"
 
 
 class SubscriberOptions(TypedDict, total=False):
-    """`Client.subscriber` explains them."""
+    """The options of a subscriber. `Client.subscriber` explains them."""
 
     lease_time: Duration
     max_run: Duration | None
@@ -212,7 +212,7 @@ class BaseSubscriber(Generic[Payload, Result]):
         if not given:
             raise invalid("topics", "[]", "at least one topic", '["mail/welcome", "crawl/*"]')
         self._topics = {topic.name for topic in given}
-        # A topic's own type goes before that of a prefix, and that of a longer prefix before that of a shorter one.
+        # The first match gives a task's payload type. So exact names come first, then prefixes from long to short.
         typed = [topic for topic in given if topic.payload is not None]
         self._typed = sorted(typed, key=lambda topic: (topic.name.endswith("*"), -len(topic.name)))
         lease_seconds = seconds(lease_time, "lease_time")
@@ -222,7 +222,7 @@ class BaseSubscriber(Generic[Payload, Result]):
             priorities=None if priorities is None else list(priorities),
             order=order,
         )
-        # An extension has to reach the server before the lease ends, even if its first try gets no answer.
+        # Extends a lease `lead` seconds before it ends. That leaves time for a retry if the first try gets no answer.
         lead = min(2 * client._options.timeout + 1, lease_seconds / 2)
         if milliseconds(max_run, "max_run") == 0:
             raise invalid("max_run", repr(max_run), "a time of 1 ms or more", "60")
@@ -235,7 +235,7 @@ class BaseSubscriber(Generic[Payload, Result]):
         self._leasing: Leasing | None = None
 
     def health(self) -> Health:
-        """The handlers of this subscriber. See `Client.health`."""
+        """Returns the health of this subscriber's handlers. See `Client.health`."""
         health = health_of([worker for worker in self._client._live_workers() if worker.subscriber is self])
         return health._replace(healthy=health.healthy and self._topics.isdisjoint(self._client._failed_topics))
 
@@ -249,7 +249,7 @@ class BaseSubscriber(Generic[Payload, Result]):
     def _run_in_processes(self, worker: Worker, handler: Callable[[Task[Any]], object]) -> None:
         check_plain(handler)
         check_importable(handler)
-        # When the program ends, multiprocessing waits for the children. The slots of a stopped worker end them.
+        # Stops the worker at exit, which ends its child processes. Otherwise multiprocessing would wait for them.
         atexit.register(worker.stop)
         try:
             run_in_threads(worker, lambda: ChildProcess(handler, worker.leasing))
@@ -257,7 +257,7 @@ class BaseSubscriber(Generic[Payload, Result]):
             atexit.unregister(worker.stop)
 
     def _begin(self, leasing: Leasing, lease: Lease) -> tuple[wire.LeasedTask, object, LocalSettler]:
-        """Starts the time-out of a task. Returns the arguments of its constructor."""
+        """Starts the subscriber's `max_run` timer for a task. Returns the arguments for `Task` or `AsyncTask`."""
         if self._options.times.max_run is not None:
             leasing.core.engine.submit(leasing.start, lease)
         payload_type = next((topic.payload for topic in self._typed if topic.matches(lease.task["topic"])), None)
@@ -272,7 +272,11 @@ class BaseSubscriber(Generic[Payload, Result]):
         return self._leasing
 
     def _take(self, must_claim: bool = False) -> Future[Lease]:
-        """must_claim: the caller runs in an event loop, which may be blocked. See `LeaseExtender.offer`."""
+        """Requests one task, and returns the future that receives its lease (a taker).
+
+        must_claim: the caller will call `Lease.claim` before it starts the task. Until then, the engine can release the
+            task, in case the caller's event loop stays blocked. See `LeaseExtender.offer`.
+        """
         leasing = self._use()
         taker: Future[Lease] = _engine.signal_safe(Future())
 
@@ -286,7 +290,7 @@ class BaseSubscriber(Generic[Payload, Result]):
         return taker
 
     def _leave(self, taker: Future[Lease]) -> None:
-        """The caller waits no longer. If a task is on its way to it, the task goes back."""
+        """Cancels a request of `_take`. If its task has already arrived, releases the task."""
         leasing = self._use()
         if taker.cancel():
             leasing.core.engine.submit(leasing.leave)

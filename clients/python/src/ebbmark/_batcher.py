@@ -1,4 +1,4 @@
-"""Makes one call of the settlements that come up within a few milliseconds, and splits a call that is refused."""
+"""Batches the settlements of a few milliseconds into one call, and splits a batch that the server refuses."""
 
 from __future__ import annotations
 
@@ -16,24 +16,24 @@ T = TypeVar("T")
 
 _LINGER_SECONDS = 0.003
 _CALLS = 4
-"""Calls under way at the same time. More of them would only slow down a slow server."""
+"""The most concurrent calls. More would only slow down a slow server."""
 _ITEMS = 200
 CALL_BYTES = 1_000_000
-"""Leaves room for the rest of the body within 1 MiB, the default limit of nginx."""
+"""The most bytes of items in one call. The whole body must stay within 1 MiB, the default limit of nginx."""
 
 
 @dataclass(frozen=True)
 class Item(Generic[T]):
     kind: str
-    """The list of the settle call, or the topic of a task."""
+    """For a settlement, its kind, such as `ack` or `nack`. For a publish, the topic."""
     text: bytes
-    """JSON."""
+    """The item, encoded as JSON."""
     answer: Future[T]
     added_at: float = field(default_factory=time.monotonic)
 
 
 def answer_to_come() -> Future[Any]:
-    """A future for an item. Its call has begun as far as the caller can tell, so it cannot be cancelled."""
+    """Returns a future that is already marked as running, so that its waiter cannot cancel it."""
     future: Future[Any] = signal_safe(Future())
     future.set_running_or_notify_cancel()
     return future
@@ -42,10 +42,10 @@ def answer_to_come() -> Future[Any]:
 async def deliver(
     items: Sequence[Item[T]], send: Callable[[Sequence[Item[T]], int], Awaitable[Sequence[T]]], offset: int = 0
 ) -> None:
-    """Sends the items, and gives each its answer or its error. If it is cancelled, the caller answers the rest.
+    """Sends the items, and resolves the future of each. After a cancellation, the caller must resolve the rest.
 
-    A call that is refused as a whole has done nothing. Its halves then go one after the other, so that a bad or a large
-    item harms no other.
+    If the call is refused as invalid or too large, it had no effect. This then sends each half in turn, recursively,
+    so that one bad item does not fail the others.
 
     send: also gets the position of its first item among all items.
     """
@@ -66,10 +66,10 @@ async def deliver(
 
 
 class Batcher(Generic[T]):
-    """The first item goes out at once, with all that the program adds in the same moment.
+    """Collects items into batches. If no call is in flight, it sends them in the next iteration of the event loop.
 
-    While a call is under way, further items wait for 3 ms, for the end of the call, or until there are enough for
-    another one.
+    Otherwise, items wait until 3 ms have passed, a call has ended, or they fill a batch. With `_CALLS` calls in flight,
+    they always wait until one has ended.
     """
 
     def __init__(self, loop: asyncio.AbstractEventLoop, send: Callable[[Sequence[Item[T]]], Awaitable[Sequence[T]]]):
@@ -82,7 +82,7 @@ class Batcher(Generic[T]):
         self._is_closed = False
 
     def close(self) -> None:
-        """Ends the calls that are under way. Their items get a ClientClosedError."""
+        """Cancels the calls in flight. All unanswered items get a ClientClosedError."""
         self._is_closed = True
         waiting, self._waiting = self._waiting, []
         for item in waiting:
@@ -125,7 +125,7 @@ class Batcher(Generic[T]):
     def _next_batch(self) -> list[Item[T]]:
         count = size = 0
         for item in self._waiting:
-            # An item that is larger than a call should be goes alone.
+            # An item that exceeds `CALL_BYTES` gets a call of its own.
             if count >= _ITEMS or (count > 0 and size + len(item.text) > CALL_BYTES):
                 break
             count += 1

@@ -16,7 +16,7 @@ from ._json import Duration, encode, milliseconds, seconds, timestamp
 from ._topic import AnyTopic, Topic
 
 _BULK_SECONDS = 600.0
-"""A purge or a redrive may process millions of tasks."""
+"""How long a bulk call may take. A purge or a redrive may process millions of tasks."""
 
 
 class Unset(enum.Enum):
@@ -51,7 +51,10 @@ class Call:
     """The encoded body."""
 
     def __post_init__(self) -> None:
-        """Encodes on the caller's thread, because a payload runs the program's code. Raises `invalid-input`."""
+        """Encodes the body. Raises QueueError `invalid-input`.
+
+        This happens on the caller's thread, because a payload's serializer is user code and could block the engine.
+        """
         object.__setattr__(self, "content", None if self.body is None else encode(_fields(self.body), ""))
 
     def target(self) -> str:

@@ -33,21 +33,21 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 _LONG_POLLS = 16
-"""Each long poll takes a connection, and a server has 1,024 for all clients. Further waits take turns."""
+"""The most concurrent long polls; further waits queue. Each takes one of a server's 1,024 connections."""
 _FIRST_POLLS = 8
-"""A wait that finds no free long poll first asks without waiting, on the connections for ordinary calls."""
+"""The most concurrent first polls. If all long polls are busy, a wait begins with such a poll, which does not block."""
 _ANSWER_SECONDS = 1.0
 """Even a time-out of 0 leaves the server this long for one answer."""
 _LONG_POLL_SECONDS = 20.0
 _ROUND_SECONDS = 0.25
-"""Waits that take turns get one in about this time, until turns are as short as they can be."""
+"""When many waits share the long polls, each should get to poll about this often. See `_poll_seconds`."""
 _SHORTEST_TURN_SECONDS = 0.03
 _BULK_CALLS = 4
-"""Purges and redrives can take minutes, so they have connections of their own."""
+"""The most concurrent purges and redrives. They can take minutes, so they have a limit of their own."""
 
 
 class Calls:
-    """A call is in hand while it runs, so a drain waits for it. After `close`, each call raises ClientClosedError."""
+    """Runs a client's API calls. A drain waits for them. After `close`, each call raises ClientClosedError."""
 
     def __init__(self, core: Core) -> None:
         self._core = core
@@ -58,7 +58,7 @@ class Calls:
         self._outage: Exception | None = None
         """The error of the latest poll that ran out of retries."""
         self._first_answered_at = -math.inf
-        """When the line of first polls last moved because of an answer, by the loop's clock."""
+        """When a first poll last got an answer, by the loop's clock. See `_FIRST_POLLS`."""
 
     def close(self) -> None:
         for call in self._running:
@@ -70,7 +70,7 @@ class Calls:
 
     async def task_by_message_id(self, topic: AnyTopic, message_id: str) -> TaskInfo:
         if not isinstance(message_id, str):
-            # Without the filter, the server would list any task.
+            # Rejects None too: the query would omit the filter, and the server would list any task.
             raise invalid("message_id", repr(message_id), "a text", '"order-17"')
         page = await self.perform(Call("GET", "/v1/topics/{}/tasks", [topic], {"messageId": message_id}), TaskPage)
         if not page.tasks:
@@ -78,7 +78,10 @@ class Calls:
         return page.tasks[0]
 
     async def result(self, topic: Topic[Any, Any], id: str, timeout: float | None) -> Any:
-        """Waits until the task is settled. The caller builds the typed result, because that runs the program's code."""
+        """Waits until the task is settled, and returns its untyped result.
+
+        The caller converts it to the topic's type, because constructors are user code and could block the engine.
+        """
         answer = await self._track(self._poll("/v1/topics/{}/tasks/{}", [topic, id], "waitMs", "settledAt", timeout))
         if answer is None:
             raise ResultTimeoutError(
@@ -100,7 +103,11 @@ class Calls:
         return answer is not None
 
     async def _send(self, call: Call, retry: Call | None = None, waited: float = 0) -> Any:
-        """Retry: gives the path and query for each try after the first. Waited: shortens `retry_for`."""
+        """Sends a call, with retries, and returns its answer.
+
+        retry: gives the path and query for each try after the first.
+        waited: seconds to subtract from `retry_for`.
+        """
         core = self._core
         targets = chain([call.target()], repeat((retry or call).target()))
 
@@ -115,14 +122,14 @@ class Calls:
         )
 
     async def _wait_for_task(self, call: Call) -> Any:
-        """Carries out `task`, the only operation with a `wait`, on the connections that all waits share."""
+        """Reads a task once it is settled, or after `call.wait`. Only the operation `task` has a `wait`."""
         settled = await self._poll(call.path, call.params, "waitMs", "settledAt", call.wait_seconds())
         return settled or await self._send(Call("GET", call.path, call.params))
 
     async def _poll(self, path: str, params: Sequence[AnyTopic], option: str, until: str, timeout: float | None) -> Any:
         """Repeats a long poll until the field `until` of its answer is true. Returns None after the time-out.
 
-        option: the name of the query's wait time.
+        option: the query parameter that tells the server how long to wait.
         """
         loop = self._core.loop
         deadline = math.inf if timeout is None else loop.time() + timeout
@@ -132,13 +139,13 @@ class Calls:
         async def ask(call: Call, waited: float) -> Any:
             nonlocal turn_began
             turn_began = loop.time()
-            # A retry does not wait. Otherwise a proxy that cuts each long poll would look like an outage.
+            # Retries use `check`, which does not block. Otherwise a proxy that cuts long polls looks like an outage.
             answer = await self._send(call, check, waited)
             turn_began = None
             return answer
 
         async def poll() -> Any:
-            # An answer that is ready must not wait behind long polls.
+            # If all long polls are busy, first asks without blocking, so that a ready answer does not queue.
             if self._turns.locked():
                 async with self._turn(self._first_turns) as waited:
                     answer = await ask(check, waited)
@@ -171,21 +178,22 @@ class Calls:
         finally:
             polling.cancel()
             await asyncio.gather(polling, return_exceptions=True)
-        # The task of a wait without a connection may have ended long ago. So the wait asks once more in the line of
-        # first polls, and stays there for as long as that line moves.
+        # If the time ran out in the queue for a connection, the awaited event may have happened long ago. So this polls
+        # once more with a time-out of 0. That poll stays queued for as long as other first polls get answers.
         return await self._poll(path, params, option, until, 0) if turn_began is None and timeout > 0 else None
 
     def _poll_seconds(self) -> float:
-        """Long polls take at most half of the connections, so that further waits get their turns."""
+        """Returns how long the next poll may block. With many calls running, polls are short, so each gets a turn."""
         if len(self._running) <= _LONG_POLLS / 2:
             return _LONG_POLL_SECONDS
         return max(_SHORTEST_TURN_SECONDS, _ROUND_SECONDS * _LONG_POLLS / 2 / len(self._running))
 
     @asynccontextmanager
     async def _turn(self, turns: asyncio.Semaphore) -> AsyncGenerator[float, None]:
-        """Waits for a poll's connection. Yields the seconds of that wait that count against `retry_for`.
+        """Acquires `turns` for one poll. Yields the seconds to subtract from the poll's `retry_for`.
 
-        They count in an outage. Otherwise each group of polls would add another `retry_for`.
+        That is the time in the queue if another poll ran out of retries meanwhile, and 0 otherwise.
+        Without this, each group of queued polls would retry for another `retry_for` in an outage.
         """
         queued_at, earlier_outage = self._core.loop.time(), self._outage
         async with turns:

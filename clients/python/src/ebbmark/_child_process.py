@@ -1,4 +1,4 @@
-"""Runs a handler in a child process, which the end of an attempt kills.
+"""Runs a handler in a child process, and kills that process if the attempt is aborted.
 
 The parent holds the lease. It sends the child a task, and relays each settlement of the child:
 
@@ -14,7 +14,7 @@ import contextlib
 import contextvars
 import multiprocessing
 
-# Registers its exit hook now, so that the hooks of workers run before it.
+# This import registers multiprocessing's exit hook early. Hooks run in reverse order, so those of workers run first.
 import multiprocessing.util  # pyright: ignore[reportUnusedImport]
 import os
 import pickle
@@ -44,9 +44,9 @@ if TYPE_CHECKING:
 _POLL_SECONDS = 0.1
 _EXIT_SECONDS = 1.0
 _START_SECONDS = 300.0
-"""Imports may load a large model, but may also hang in a connection."""
+"""How long a child may take to start. Its imports may load a large model, but may also hang on the network."""
 _START_RETRIES = 2
-"""The system may kill a process during its imports. Only repeated failures mean that the handler cannot be imported."""
+"""How often a failed start is retried. The system may have killed the child, although its imports are sound."""
 
 
 class _Pipe(Protocol):
@@ -65,7 +65,7 @@ def check_importable(handler: object) -> None:
 
 
 class ChildProcess:
-    """The process of one slot. It serves one task after the other, and a new one replaces it when it has died."""
+    """The child process of one worker slot. It runs one task at a time, and is replaced when it dies."""
 
     def __init__(self, handler: Callable[[Task[Any]], object], leasing: Leasing) -> None:
         self._handler = handler
@@ -83,7 +83,10 @@ class ChildProcess:
         self._kill()
 
     def _prepare(self) -> BatchHandler:
-        """Starts the process before the slot takes a task, so that its imports do not count against a time-out."""
+        """Starts the process if needed, and returns the function that passes it a task.
+
+        The slot calls this before it leases a task, so that the child's imports do not count against a time-out.
+        """
         for _ in range(_START_RETRIES):
             try:
                 return self._start()
@@ -96,7 +99,7 @@ class ChildProcess:
         if self._leasing.is_stopped:
             raise ClientDrainingError
         if self._child is None:
-            # A fork would copy the locks that other threads hold.
+            # Spawns, because a fork would copy the locks that other threads hold.
             context = multiprocessing.get_context("spawn")
             pipe, childs_end = context.Pipe()
             process = context.Process(target=_serve, args=(self._handler, childs_end), name="ebbmark-handler")
@@ -117,13 +120,13 @@ class ChildProcess:
     def _handle(self, tasks: Sequence[Task[Any]]) -> None:
         (task,) = tasks
         if self._child is not None and not self._child[0].is_alive():
-            # The process has died while it was idle, which is no failure of this task.
+            # The process died while it was idle. That is not this task's fault, so the task is released.
             self._kill()
             task.release()
             return
 
         def reason_to_kill() -> Exception | None:
-            # A shutdown does not abort the signal of a settled task, whose handler may still run.
+            # At a shutdown, also kills a handler that runs on after settling its task. Its signal never aborts.
             is_left_over = task.settled and self._leasing.is_shut_down
             return task.signal.reason or (ClientDrainingError() if is_left_over else None)
 
@@ -147,7 +150,7 @@ class ChildProcess:
                 if pipe.poll(_POLL_SECONDS):
                     return pipe.recv()
                 if not process.is_alive():
-                    raise EOFError  # A child of the child keeps the pipe open.
+                    raise EOFError  # The child is dead, but a process that it started may keep the pipe open.
             self._kill()
             raise reason
         process.join(_EXIT_SECONDS)
@@ -165,14 +168,17 @@ class ChildProcess:
 
 
 def _restore_main_file() -> None:
-    """Python deletes `__file__` when the main script ends, while other threads go on. A child imports that file."""
+    """Restores `__main__.__file__`, which a spawned child needs to import the main script.
+
+    Python deletes it when the script ends, although other threads may go on.
+    """
     main = sys.modules["__main__"]
     if path := getattr(main.__loader__, "path", None):
         vars(main).setdefault("__file__", path)
 
 
 def _kill_group(leader: int | None) -> None:
-    """Kills the programs that a handler has started, too."""
+    """Kills a child's process group, which includes the programs that its handler has started."""
     if sys.platform != "win32" and leader is not None:
         with contextlib.suppress(OSError):
             os.killpg(leader, signal.SIGKILL)
@@ -201,7 +207,7 @@ class _RemoteSettler:
             self._calls += 1
             self._pipe.send((self._calls, kind, fields))
             number, error = self._pipe.recv()
-            # A signal handler that raises, such as a soft time limit, leaves the answer of its call in the pipe.
+            # Skips stale answers. If a signal handler raised during an earlier `recv`, that answer is still unread.
             while number != self._calls:
                 number, error = self._pipe.recv()
         answer: Future[None] = answer_to_come()
@@ -215,19 +221,20 @@ class _RemoteSettler:
 
 def _serve(handler: Callable[[Task[Any]], object], pipe: _Pipe) -> None:
     if sys.platform != "win32":
-        # A group alone is a background job. The terminal would stop it when a program such as ffmpeg uses stdin.
+        # Starts a new session, and with it a process group. A group in the terminal's session would be a background
+        # job, which the terminal stops when a program such as ffmpeg uses stdin.
         os.setsid()
-    # A terminal or systemd signals all processes of a worker. The parent decides when this one ends.
+    # Ignores the signals that a terminal or systemd sends to all processes. The parent decides when the child ends.
     for number in (signal.SIGINT, signal.SIGTERM):
         signal.signal(number, lambda _number, _frame: None)
     reset_sigterm_in_forks(lambda: True)
     _die_with_parent()
-    # A thread of the handler can keep this process from exiting. The parent kills it once the pipe is closed.
+    # Closes the pipe on the way out, so the parent kills this process even if a handler's thread blocks its exit.
     with contextlib.suppress(EOFError, ConnectionError), contextlib.closing(pipe):
         while True:
             pipe.send(None)
             _serve_task(handler, pipe)
-            # A kill during a later task would lose the buffered output. The handler may have closed or replaced stdout.
+            # Flushes, because a kill during a later task would lose the output. The handler may have closed stdout.
             with contextlib.suppress(Exception):
                 sys.stdout.flush()
 
@@ -241,7 +248,7 @@ def _serve_task(handler: Callable[[Task[Any]], object], pipe: _Pipe) -> None:
         result = contextvars.copy_context().run(handler, task)
     except BaseException as error:
         if os.getpid() != pid:
-            raise  # The end of a process that the handler has forked is no outcome.
+            raise  # This is a fork that the handler made. Its exit must not settle the task.
         settle_all([task], [error])
         if isinstance(error, SystemExit):
             raise
@@ -256,7 +263,8 @@ def _die_with_parent() -> None:
     if sys.platform == "linux":
         import fcntl
 
-        # The kernel kills the group when the parent's end of the pipe closes. A thread would need the global lock.
+        # Has the kernel kill this process group when the parent's end of the sentinel pipe closes.
+        # A watching thread would need the GIL, which the handler may never release.
         fcntl.fcntl(parent.sentinel, fcntl.F_SETOWN, -os.getpid())
         fcntl.fcntl(parent.sentinel, fcntl.F_SETSIG, signal.SIGKILL)
         fcntl.fcntl(parent.sentinel, fcntl.F_SETFL, fcntl.fcntl(parent.sentinel, fcntl.F_GETFL) | os.O_ASYNC)

@@ -1,4 +1,4 @@
-"""The client for programs with threads: its calls wait."""
+"""The blocking client, for programs that do not use asyncio."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ class Client(base.BaseClient, Operations):
     def subscriber(
         self, topics: str | Topic[Payload, Result] | Sequence[AnyTopic], **options: Unpack[base.SubscriberOptions]
     ) -> Subscriber[Payload, Result]:
-        """Takes tasks of these topics.
+        """Returns a subscriber, which leases tasks of these topics.
 
         topics: names, or prefixes that end with `*`.
         lease_time: after so many seconds (30) other workers get the task of a worker that died. The client extends the
@@ -66,22 +66,22 @@ class Client(base.BaseClient, Operations):
         return result
 
     def task_by_message_id(self, topic: AnyTopic, message_id: str) -> TaskInfo:
-        """Read the task that has a message id. Raises QueueError `task-not-found` or `topic-not-found`."""
+        """Returns the task with this message id. Raises QueueError `task-not-found` or `topic-not-found`."""
         return wait_or_cancel(self._start(lambda calls: calls.task_by_message_id(topic, message_id)))
 
     def drained(self, topic: AnyTopic, timeout: Duration | None = None) -> bool:
-        """Wait until a topic or a prefix has no ready, delayed or leased tasks. False: the time-out came first."""
+        """Waits until a topic or a prefix has no ready, delayed or leased tasks. Returns False after the time-out."""
         return wait_or_cancel(self._drained(topic, timeout))
 
     def drain(self, timeout: Duration | None = base.DRAIN_SECONDS) -> None:
-        """Starts draining, waits until nothing is in hand, and closes the client. See `start_draining`.
+        """Starts draining, waits for running tasks and calls, and closes the client. See `start_draining`.
 
         Raises TimeoutError if tasks could be neither settled nor given back, because the server did not answer.
         """
         wait_for(self._begin_drain(timeout))
 
     def close(self) -> None:
-        """Cuts short what is under way. Tasks in hand fail, so that other workers get them soon."""
+        """Closes the client at once: cancels its calls, and fails its unsettled tasks, so other workers get them."""
         if (future := self._begin_close()) is not None:
             wait_for(future)
 
@@ -184,7 +184,7 @@ class Subscriber(base.BaseSubscriber[Payload, Result]):
         return Task(*self._begin(self._use(), lease))
 
     def __iter__(self) -> Iterator[Task[Payload]]:
-        """Tasks one by one, until the client drains or closes. The program settles each of them."""
+        """Yields tasks until the client drains or closes. The caller must settle each of them."""
         try:
             while True:
                 yield self.next_task()
@@ -213,16 +213,16 @@ class Subscriber(base.BaseSubscriber[Payload, Result]):
         """Like `run`, but the handler gets up to `size` tasks at once: a tuple, because outcomes go by position.
 
         The handler returns None if all are done, or a list with a result or an exception for each task. If it raises,
-        all tasks fail that it has not settled itself. Any other returned value makes dead letters.
+        all tasks fail that it has not settled itself. Any other return value turns those tasks into dead letters.
         A payload that does not fit the class of its `Topic` fails only its own task.
 
-        wait: how many seconds a batch that has its first task waits to become full; at most a tenth of a time-out.
+        wait: how many seconds a batch waits to fill up after its first task; at most a tenth of a task's `max_run`.
         """
         base.check_plain(handler)
         run_in_threads(self._worker(concurrency, size, wait), lambda: nullcontext(lambda: handler))
 
     def run_in_processes(self, handler: Callable[[Task[Payload]], Result | None], concurrency: int = 1) -> None:
-        """Like `run`, but in `concurrency` child processes. The end of an attempt kills the process that runs it.
+        """Like `run`, but in `concurrency` child processes. When `task.signal` aborts, the task's process is killed.
 
         A process that crashes fails only its own task. The children import the handler's module, so guard the main
         program with `if __name__ == "__main__":`.

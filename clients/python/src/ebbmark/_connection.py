@@ -9,7 +9,7 @@ import ssl
 from ._http_parser import Answer, read_answer
 
 _ASKED_SECONDS = 5.0
-"""How long the server may take to begin its answer, or to close, once it knows that the client waits no longer."""
+"""After `end_sending`, how long the server may take to begin its answer before the client closes the connection."""
 
 
 class Connection(asyncio.Protocol):
@@ -18,20 +18,20 @@ class Connection(asyncio.Protocol):
     def __init__(
         self, loop: asyncio.AbstractEventLoop, tls: ssl.SSLContext | None, host: str, tunnel: bytes | None
     ) -> None:
-        """Tunnel: the CONNECT request, if the other end is a proxy."""
+        """Prepares the protocol. `tunnel` is the CONNECT request, if TLS has to pass through a proxy."""
         self._loop = loop
         self._tunnel = tunnel
-        """None once the proxy has accepted the request."""
+        """The CONNECT request, until the proxy has accepted it."""
         self._received = bytearray()
         self._first_byte_at: float | None = None
         self._answer: asyncio.Future[Answer] | None = None
         self._transport: asyncio.Transport | None = None
         self.is_open = False
         self._error: Exception = ConnectionResetError("the connection was closed")
-        """Why it is closed."""
+        """The error that calls raise once the connection is closed."""
         self.ready: asyncio.Future[None] = loop.create_future()
         """Done once a call can go out."""
-        # asyncio's own TLS cannot close one half.
+        # Runs TLS over memory buffers, because asyncio's TLS transport cannot half-close a connection.
         self._incoming = ssl.MemoryBIO()
         self._outgoing = ssl.MemoryBIO()
         self._tls = None if tls is None else tls.wrap_bio(self._incoming, self._outgoing, server_hostname=host)
@@ -69,7 +69,7 @@ class Connection(asyncio.Protocol):
         self.close(exc)
 
     async def call(self, request: bytes) -> Answer:
-        """Raises OSError, ValueError or ssl.SSLError if the connection ends before its answer."""
+        """Sends a request, and returns its answer. Raises OSError, ValueError or ssl.SSLError if none arrives."""
         if not self.is_open or self._transport is None:
             raise self._error
         self._received.clear()
@@ -83,11 +83,11 @@ class Connection(asyncio.Protocol):
         return await self._answer
 
     def end_sending(self) -> None:
-        """Tells the server that the client waits no longer. The answer may still come."""
+        """Half-closes the connection, which tells the server to end its long poll. The answer may still come."""
         if not self.is_open or self._transport is None:
             return
         if self._tls is not None:
-            # It asks for more to read once it has written the notice that this half is closed.
+            # `unwrap` writes TLS's close_notify, and then raises because the peer's has not arrived yet.
             with contextlib.suppress(ssl.SSLError):
                 self._tls.unwrap()
             self._transport.write(self._outgoing.read())
@@ -95,7 +95,7 @@ class Connection(asyncio.Protocol):
         self._loop.call_later(_ASKED_SECONDS, self._close_if_silent)
 
     def _close_if_silent(self) -> None:
-        # An answer may hold leased tasks, so only the call's time-out ends its download.
+        # Lets an answer that has begun finish, because it may hold leased tasks. The call's time-out still applies.
         if self._first_byte_at is None:
             self.close()
 
@@ -107,7 +107,7 @@ class Connection(asyncio.Protocol):
         for waiting in (self.ready, self._answer):
             if waiting is not None and not waiting.done():
                 waiting.set_exception(self._error)
-                waiting.exception()  # Nobody may be waiting any more.
+                waiting.exception()  # Keeps asyncio from logging an error that no caller retrieves.
 
     def _enter_tunnel(self, data: bytes) -> None:
         self._received += data

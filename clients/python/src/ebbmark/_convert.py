@@ -39,7 +39,7 @@ def time_of(milliseconds: float) -> datetime:
 
 
 def from_json(hint: Any, value: Any) -> Any:
-    """The value of this type that the JSON stands for. Ignores fields that the type lacks, and does not validate.
+    """Converts a JSON value to the type `hint`. Ignores fields that the type lacks, and does not validate.
 
     Raises TypeError or ValueError if a class cannot be built, for example because a field is missing.
     """
@@ -65,7 +65,7 @@ def from_json(hint: Any, value: Any) -> Any:
 
 
 def encode_payload(hint: Any, value: object) -> bytes:
-    """The field that carries a payload. Raises QueueError `invalid-input` if `from_json` would fail or change it."""
+    """Encodes a payload as a JSON field. Raises QueueError `invalid-input` if `from_json` would fail or change it."""
     field = encode_content("payload", value)
     # A plain dict may stand in for a class, and leave fields to their defaults.
     is_stand_in = type(value) is dict and get_origin(_unwrapped(hint)) not in _DICTS
@@ -78,7 +78,7 @@ def encode_payload(hint: Any, value: object) -> bytes:
         if rebuilt == value or (_MASKED not in field and _json_of(rebuilt) == sent):
             return field
     except Exception as error:
-        # Each worker would meet the same error, until the task is a dead letter.
+        # Refuses the payload now. Otherwise each worker would get this error, until the task is a dead letter.
         example = "a value of the topic's class, whose fields have their declared types, imported at run time"
         raise invalid("/payload", f"this {type(value).__name__}", f"{rule} ({error!r})", example) from error
     example = "a class without a SecretStr, a one-way alias, or a constructor that changes its fields each time"
@@ -94,7 +94,7 @@ def _items(hints: list[Any], values: list[Any]) -> list[Any]:
 
 
 def _entries(key_hint: Any, hint: Any, values: dict[str, Any]) -> dict[Any, Any]:
-    # JSON writes the key 17 as "17".
+    # Parses numeric keys, because JSON writes the key 17 as "17".
     key_hint = _unwrapped(key_hint)
     is_number = get_origin(key_hint) is None and isinstance(key_hint, type) and issubclass(key_hint, (int, float))
     return {
@@ -131,7 +131,7 @@ def _first_that_fits(hints: list[Any], value: Any) -> Any:
     if literals := [hint for hint in hints if value in _tags(hint)]:
         return from_json(literals[0], value)
     if date in hints:
-        # `datetime` also reads the text of a date.
+        # Tries `datetime` last, because it also accepts the text of a plain date.
         hints = sorted(hints, key=lambda hint: hint is datetime)
     for hint in hints[:-1]:
         try:
@@ -146,7 +146,7 @@ def _closest(hints: list[Any], value: Any) -> Any:
     """Rebuilds an object or a list as the type of a union that fits it best."""
     if len(hints) > 1:
         hints = [hint for hint in hints if _has_shape(hint, value)] or hints
-        # A class can be built from the JSON of another one that has more fields, or only another tag.
+        # Tries the closest type first. A wrong class may accept the JSON too, as extra fields and tags are unchecked.
         hints = sorted(hints, key=lambda hint: _distance(hint, value))
     for hint in hints[:-1]:
         with suppress(TypeError, ValueError):
@@ -161,12 +161,12 @@ def _is_plain(kind: Any) -> bool:
 
 
 def _is_typed_dict(kind: Any) -> bool:
-    """Unlike `typing.is_typeddict`, this also knows the class of `typing_extensions`."""
+    """Whether this is a TypedDict. Unlike `typing.is_typeddict`, also accepts one from `typing_extensions`."""
     return hasattr(kind, "__required_keys__")
 
 
 def _has_shape(hint: Any, value: Any) -> bool:
-    """Whether the JSON of this type can have the value's JSON type. True for unknown types."""
+    """Whether the value has the JSON type (list, object, string or number) of `hint`. True for unknown hints."""
     kind = get_origin(hint) or hint
     if kind in (*_LISTS, tuple) or hasattr(kind, "_field_defaults"):
         return type(value) is list
@@ -178,7 +178,10 @@ def _has_shape(hint: Any, value: Any) -> bool:
 
 
 def _distance(hint: Any, value: Any) -> tuple[int, int]:
-    """How badly a value fits a type: the number of wrong shapes and tags, and of keys that only one of them has."""
+    """Scores how badly a value fits a type; lower is better.
+
+    Returns the number of wrong JSON types and wrong tags (`Literal` fields), and the number of missing or extra keys.
+    """
     if len(members := _members(hint)) != 1:
         return min((_distance(member, value) for member in members), default=(0, 0))
     hint = members[0]
@@ -205,7 +208,7 @@ def _class_distance(kind: Any, value: Any) -> tuple[int, int]:
         tags = {key: allowed for _, key, hint in fields if (allowed := _tags(_unwrapped(hint)))}
     elif _is_typed_dict(kind):
         keys = kind.__required_keys__ | (kind.__optional_keys__ & value.keys())
-        # A TypedDict may name types that only the type checker imports.
+        # Goes without tags if the TypedDict names types that are imported only under TYPE_CHECKING.
         with suppress(NameError):
             tags = {key: allowed for key, hint in get_type_hints(kind).items() if (allowed := _tags(_unwrapped(hint)))}
     else:
@@ -239,7 +242,7 @@ def _instance(kind: Any, value: Any) -> Any:
         hints = get_type_hints(kind)
         return kind(*_items([hints.get(name) for name in kind._fields], value))
     if hasattr(kind, "model_validate_json"):
-        # A strict model takes the text of a date only from JSON.
+        # Passes JSON text, because a strict pydantic model parses date strings only from JSON.
         return kind.model_validate_json(json.dumps(value))
     return _dataclass(kind, value) if hasattr(kind, "__dataclass_fields__") else value
 
@@ -259,7 +262,7 @@ def _dataclass(hint: Any, value: Any) -> Any:
     if type(value) is not dict:
         raise TypeError(f"{kind.__name__} needs a JSON object, not {type(value).__name__}")
     instance = kind(**_arguments(hint, value))
-    # The constructor may have given another value to a field that it does not take, such as a new random id.
+    # Restores `init=False` fields to which the constructor has given another value, such as a new random id.
     for name in [field.name for field in dataclasses.fields(kind) if not field.init and field.name in value]:
         with suppress(EbbmarkError):
             if _json_of(getattr(instance, name, None)) != value[name]:
@@ -304,14 +307,14 @@ def _bound(hint: Any, variables: dict[Any, Any]) -> Any:
 
 @lru_cache(maxsize=1024)
 def fields_of(kind: Any, init: bool = True) -> list[tuple[str, str, Any]]:
-    """The fields of a dataclass: name, key in JSON, and type. Init: whether the constructor takes them."""
+    """Returns name, JSON key and type of a dataclass's constructor fields; with `init=False`, of its other fields."""
     hints = get_type_hints(kind)
     names = [field.name for field in dataclasses.fields(kind) if field.init == init]
     return [(name, _api_name(name, hints[name]) if issubclass(kind, Model) else name, hints[name]) for name in names]
 
 
 def _api_name(name: str, hint: Any) -> str:
-    """The inverse of `pythonName` in scripts/python/names.ts."""
+    """Returns the API's name for a field. This is the inverse of `pythonName` in scripts/python/names.ts."""
     if name == "lease_time":
         return "leaseMs"
     return re.sub(r"_(.?)", lambda match: match[1].upper(), name) + ("Ms" if _has_duration(hint) else "")

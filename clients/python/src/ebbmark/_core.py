@@ -44,7 +44,8 @@ class Core:
         open ──start_draining()──▶ draining ──(drain() finds nothing in hand, or the deadline passes)──▶ closed
           └──────────────────────────┴─────────────────────────close()────────────────────────────────────▶
 
-    In hand are: tasks that the client leased, and calls on their way. A drain also waits for the slots of workers.
+    "In hand" means the client's leased tasks and its calls in flight. A drain also waits for the slots of workers,
+    and for running calls of `publish_many`.
     """
 
     def __init__(self, engine: Engine, options: Options, is_draining: bool, is_closed: bool) -> None:
@@ -61,7 +62,7 @@ class Core:
         self.is_closed = is_closed
         self.retry_for = options.retry_for
         self.settle_for = options.retry_for
-        """At least the longest lease time: so long can a settlement save finished work from running again."""
+        """How long settlements are retried: at least the longest lease time, within which they prevent a rerun."""
         self._http = Http(options.address, options.proxy, options.key, options.tls, options.timeout)
         self._publishes = PublishBatcher(self)
         self._in_hand = 0
@@ -77,14 +78,14 @@ class Core:
     # ── calls ───────────────────────────────────────────────────────────────────────────────────────────────────────
 
     async def request(self, method: str, path: str, body: bytes | None = None, waits: float = 0) -> Any:
-        """Returns what the answer holds."""
+        """Makes one call without retries, and returns the JSON of its answer."""
         answer = await self._http.call(method, path, body, waits=waits)
         return None if answer is None else content_of(answer, self._http.address, path)
 
     async def lease(
         self, body: bytes, waits: float, stop: asyncio.Future[None] | None
     ) -> tuple[list[wire.LeasedTask], float]:
-        """Returns the tasks, and the seconds that their download took."""
+        """Makes one lease call. Returns the tasks, and the seconds that their download took."""
         answer = await self._http.call("POST", "/v1/leases", body, waits=waits, stop=stop)
         if answer is None:
             return [], 0
@@ -101,7 +102,7 @@ class Core:
 
     @property
     def _accepts_publishes(self) -> bool:
-        """During a drain, a worker may still publish what follows from its last tasks."""
+        """Whether new publishes are allowed. During a drain they are, while workers may still publish follow-ups."""
         return not self.is_draining or self._slots > 0 or any(one.leases for one in self.subscribers)
 
     def publish(self, item: Item[wire.Enqueued], bulk: object = None) -> None:
@@ -127,8 +128,8 @@ class Core:
             texts = lists.setdefault(item.kind, [])
             places.append((item.kind, len(texts)))
             texts.append(item.text)
-        # A settlement that is repeated is answered as the first one was.
-        # The store may fail only for some topics. Their extenders retry them, so that the batcher's calls stay free.
+        # Retries are safe: the server answers a repeated settlement as it answered the first one.
+        # Store errors may hit only some topics. `LeaseExtender` retries those, so that they do not block the batcher.
         answer = await self.settle(lists, self.settle_for, lambda error: not is_of_store(error))
         return [answer[kind][at] for kind, at in places]
 
@@ -149,7 +150,7 @@ class Core:
     # ── ending ──────────────────────────────────────────────────────────────────────────────────────────────────────
 
     def hold(self) -> None:
-        """Something is in hand from here on, until `let_go`."""
+        """Counts one more task or call that a drain must wait for, until `let_go`."""
         self._in_hand += 1
 
     def let_go(self, _: object = None) -> None:
@@ -161,7 +162,7 @@ class Core:
         self._changed.set()
 
     def start_draining(self, timeout: float | None = None) -> None:
-        """Of several time-outs, the one that ends first counts."""
+        """Stops leasing, and sets the drain's deadline. If this is called again, the earliest deadline applies."""
         self.is_draining = True
         for subscriber in list(self.subscribers):
             subscriber.stop()
@@ -189,11 +190,11 @@ class Core:
             self.close_soon()
 
     async def close(self) -> None:
-        """Cuts short what is under way. Tasks in hand fail, so that other workers get them soon."""
+        """Cancels all calls, nacks the unsettled tasks so that other workers get them soon, and disconnects."""
         await asyncio.shield(self.close_soon())
 
     def close_soon(self) -> asyncio.Task[int]:
-        """The result of the task is the number of leases that the server may still count as held."""
+        """Starts closing. Returns an asyncio task, whose result counts the leases that may remain on the server."""
         if self._closing is None:
             self.is_closed = self.is_draining = True
             self._changed.set()
@@ -208,7 +209,7 @@ class Core:
         return self._closing
 
     async def wait_for_last_calls(self, are_over: Callable[[], bool]) -> None:
-        """Waits for at most `_LAST_CALL_SECONDS`. Checks the condition after each `let_go`."""
+        """Waits until `are_over()` is true, for at most `_LAST_CALL_SECONDS`. Checks it after each `let_go`."""
         with contextlib.suppress(asyncio.TimeoutError):
             await asyncio.wait_for(self._until(are_over), _LAST_CALL_SECONDS)
 

@@ -1,4 +1,4 @@
-"""The thread on which all clients of this process do their work.
+"""The engine is the background thread on which all clients of this process do their I/O.
 
 It has an event loop of its own. So the client extends leases on time even while a handler blocks the program's thread
 or its event loop. The thread starts with the first call, and no client is bound to it: after a fork the child has a
@@ -39,13 +39,16 @@ T = TypeVar("T")
 _EXIT_SECONDS = 4.0
 """How long a process that ends waits for its clients to give back their tasks."""
 _POLL_SECONDS = 0.005
-# Windows does not deliver Ctrl-C to a thread that waits for a lock without a time limit.
+# Waits in slices on Windows, which does not deliver Ctrl-C to a thread that waits for a lock without a time limit.
 _SLICE_SECONDS = 0.2 if os.name == "nt" else None
 
 
 class _Loop(asyncio.SelectorEventLoop):
     async def getaddrinfo(self, host: Any, port: Any, **options: Any) -> Any:
-        """Uses no executor: after a fork without hooks, the child would wait at exit for its parent's threads."""
+        """Resolves a host in a daemon thread.
+
+        With an executor, a child that was forked without Python's hooks would wait at exit for its parent's threads.
+        """
         found: concurrent.futures.Future[Any] = concurrent.futures.Future()
         found.set_running_or_notify_cancel()
 
@@ -58,7 +61,7 @@ class _Loop(asyncio.SelectorEventLoop):
         try:
             threading.Thread(target=resolve, name="ebbmark-resolver", daemon=True).start()
         except RuntimeError:
-            resolve()  # Python may refuse new threads at exit. Other threads and `atexit` still make calls.
+            resolve()  # Resolves inline: Python may refuse new threads at exit, while callers still need the client.
         return await asyncio.wrap_future(found)
 
 
@@ -71,7 +74,7 @@ class Engine:
         self.has_stopped = False
         self.at_exit: set[Callable[[], Coroutine[Any, Any, None]]] = set()
         self.suspects: list[Lease] = []
-        """The running tasks that may kill this process, of all its clients."""
+        """Running tasks of all clients that may have crashed an earlier worker. See `Leasing._snooze_suspects`."""
         self.extenders: weakref.WeakSet[LeaseExtender] = weakref.WeakSet()
         self._native_id: int | None = None
         self._inbox: deque[tuple[Callable[..., object], tuple[Any, ...]]] = deque()
@@ -95,7 +98,7 @@ class Engine:
         self._inbox.append((function, arguments))
 
     def wake(self) -> None:
-        """Makes a system call, in which the caller may lose the GIL and its core for milliseconds."""
+        """Makes the engine run the posted calls. This takes a system call, which can cost the caller milliseconds."""
         if not self._is_woken:
             try:
                 self._is_woken = True
@@ -103,39 +106,39 @@ class Engine:
             except BaseException:
                 if self.loop.is_closed():
                     raise ClientClosedError from None  # The event loop is closed because the interpreter is exiting.
-                # A signal handler has raised, as Ctrl-C does. The flag is set, so no other call would wake the engine.
+                # A signal handler has raised, as on Ctrl-C. Wakes again: with `_is_woken` set, no later call would.
                 self.loop.call_soon_threadsafe(self._work_off)
                 raise
 
     def start(self, coroutine: Coroutine[Any, Any, T]) -> concurrent.futures.Future[T]:
-        """Runs a coroutine on the engine's thread. To cancel the future cancels the coroutine."""
+        """Runs a coroutine on the engine's thread. Cancelling the future cancels the coroutine."""
         return signal_safe(asyncio.run_coroutine_threadsafe(coroutine, self.loop))
 
     def can_answer(self) -> bool:
-        """Whether the caller may wait for the engine. Finalizers run on any thread, and at exit."""
+        """Whether the caller may wait for the engine. A finalizer may run on the engine's thread, or after its stop."""
         return not self.has_stopped and threading.get_ident() != self._thread.ident
 
     def catch_up(self) -> None:
-        """Waits for overdue extensions, if the engine is a greenlet in the caller's thread. Call it before a handler.
+        """Waits for overdue lease extensions, if the engine is a greenlet in this thread. Call this before a handler.
 
-        Greenlets that are ready run back to back. Their blocks would add up, and outlast the leases.
+        Otherwise handlers that block would run back to back, and starve the engine until the leases expire.
         """
         while self._native_id == threading.get_native_id() and any(one.is_behind() for one in self.extenders):
             self.start(asyncio.sleep(_POLL_SECONDS)).result()
 
     def leave_to_parent(self) -> None:
-        """Call this in a child process."""
-        self._pid = None  # A later descendant may get the parent's id.
+        """Marks this engine as the parent's, and detaches its log queue. Call this in a forked child."""
+        self._pid = None  # Never matches again, even if a later descendant gets the parent's process id.
         self._logs.detach()
 
     def drop_connections(self) -> None:
-        """Lets go of the parent's connections without a word to the server.
+        """Closes this process's copies of the parent's sockets, without sending anything to the server.
 
-        Call this only right after the fork. Later, the child may have closed them, and reused their numbers.
+        Call this only right after the fork. Later, the child may have closed the descriptors, and reused their numbers.
         """
         nothing = os.open(os.devnull, os.O_RDWR)
         try:
-            # The numbers stay taken, so that objects of the parent's engine cannot close a file that the child opens.
+            # Points each descriptor at /dev/null. If its number were reused, an inherited object could close that file.
             for key in list(self._selector.get_map().values()):
                 os.dup2(nothing, key.fd)
             if isinstance(self._selector, getattr(selectors, "EpollSelector", ())):
@@ -144,13 +147,13 @@ class Engine:
             os.close(nothing)
 
     def stop(self) -> None:
-        """Gives back what the clients hold, and ends the thread."""
+        """Closes all clients, which settles their tasks, and ends the thread."""
 
         async def finish() -> None:
             await asyncio.wait([asyncio.ensure_future(end()) for end in self.at_exit], timeout=_EXIT_SECONDS)
 
         self._logs.flush()
-        # Refuses new waits first. A log handler that still waits after the stop would block `logging.shutdown`.
+        # Refuses new waits first. A log handler that publishes would otherwise hang, and block `logging.shutdown`.
         self.has_stopped = True
         if self.at_exit:
             try:
@@ -194,9 +197,9 @@ def start_thread(target: Callable[[], None], name: str) -> threading.Thread:
 
 
 class _SignalSafeCondition(threading.Condition):
-    """Takes and releases its lock without Python code, in which a signal handler could raise, as Ctrl-C does.
+    """A condition whose `with` statement runs no Python code, so that a signal handler cannot interrupt it.
 
-    The lock would then stay taken, and block the engine for ever.
+    Otherwise an exception such as KeyboardInterrupt could leave the lock held, and block the engine for ever.
     """
 
     __enter__: Any = property(attrgetter("_lock.__enter__"))
@@ -204,7 +207,7 @@ class _SignalSafeCondition(threading.Condition):
 
 
 def signal_safe(future: concurrent.futures.Future[T]) -> concurrent.futures.Future[T]:
-    """Prepares a future that the engine shares with the main thread, where signal handlers run."""
+    """Protects a future's lock from exceptions of signal handlers. Use it for futures that the main thread touches."""
     future._condition.__class__ = _SignalSafeCondition
     return future
 
@@ -217,19 +220,19 @@ def check_wait() -> None:
 
 
 async def awaited(future: concurrent.futures.Future[T]) -> T:
-    """The outcome of a future, for a caller with an event loop of its own."""
+    """Awaits a future of the engine from the caller's own event loop."""
     notice_fork()
     if _engine is not None and _engine.has_stopped:
         raise ClientClosedError
     try:
         return await asyncio.wrap_future(future)
     except EbbmarkError as error:
-        # How the engine came to it would only hide where the program stood.
+        # Drops the engine's frames from the traceback, because they would only obscure the caller's.
         raise error.with_traceback(None) from None
 
 
 def wait_for(future: concurrent.futures.Future[T], timeout: float | timedelta | None = None) -> T:
-    """The outcome of a future. Signal handlers run while this waits.
+    """Blocks until the future is done, and returns its result. Signal handlers run while this waits.
 
     Raises concurrent.futures.TimeoutError if the future is not done after so many seconds.
     """
@@ -264,15 +267,15 @@ _engine: Engine | None = None
 _pid: int | None = os.getpid()
 """The process that `_engine` belongs to."""
 _locks: dict[int, threading.RLock] = {}
-"""One for each process id, because a thread of the parent may have held its lock at the fork."""
+"""The locks of `starting`, by process id. A child needs its own: the parent's may have been held at the fork."""
 _of_parents: list[Engine] = []
-"""Kept for ever: to delete one would close what it shares with the parent."""
+"""Engines inherited through forks. They are kept, because their finalizers would close what the parent still uses."""
 fork_callbacks: list[Callable[[], None]] = []
-"""`notice_fork` calls them once in each child process."""
+"""Callbacks that `notice_fork` calls once in each child process."""
 
 
 def starting() -> threading.RLock:
-    """The lock under which this process makes its engine and its clients."""
+    """Returns the lock that guards the creation of this process's engine, cores, subscriptions and workers."""
     return _locks.setdefault(os.getpid(), threading.RLock())
 
 
@@ -306,7 +309,7 @@ def notice_fork() -> None:
 
 def _after_fork() -> None:
     global _pid
-    _pid = None  # In another namespace, the child may have the parent's id.
+    _pid = None  # Forces the reset: in a new PID namespace, the child may have the parent's process id.
     _locks.clear()
     inherited = _engine
     notice_fork()
@@ -322,5 +325,6 @@ def _at_exit() -> None:
 
 atexit.register(_at_exit)
 if hasattr(os, "register_at_fork"):
-    # `before` forgets the engine of a grandparent, whose descriptors this process may have reused.
+    # `before` handles an earlier fork that ran no hooks. This process may have reused the descriptors of the engine
+    # that it inherited then, so its child must not close them.
     os.register_at_fork(before=notice_fork, after_in_child=_after_fork)

@@ -1,4 +1,4 @@
-"""The errors of this package, and which of them may pass."""
+"""The errors of this package, and predicates that classify them, for example as transient."""
 
 from __future__ import annotations
 
@@ -15,14 +15,14 @@ class EbbmarkError(Exception):
 
 
 class Issue(NamedTuple):
-    """One breach of a rule."""
+    """One validation error."""
 
     path: str
-    """A JSON pointer to the value that breaks it."""
+    """A JSON pointer to the invalid value, or the name of the invalid argument."""
     message: str
     """The value, the rule, and an example of what would be right."""
     code: str | None = None
-    """Why the server refused this task of several; None for other calls."""
+    """In a call with several tasks, the error code of the refused task. None in other calls."""
 
 
 class QueueError(EbbmarkError):
@@ -47,7 +47,7 @@ class LeaseLostError(QueueError):
 
 
 class AttemptEndedError(LeaseLostError):
-    """The attempt has ended without its handler.
+    """The attempt was ended from outside, before its handler settled the task.
 
     Its `code` is `timed-out`, `cancelled`, `purged`, `aborted` (by an operator), `lease-lost`, `drained` or `closed`.
     """
@@ -63,14 +63,14 @@ class ServerUnreachableError(EbbmarkError, ConnectionError):
         self.may_have_arrived = may_have_arrived
         """Whether a server may have carried out the call all the same."""
         self.was_idle = was_idle
-        """Whether the server closed a kept connection just as the call went out."""
+        """Whether the server closed an idle keep-alive connection just as the call reused it."""
 
     def __str__(self) -> str:
         return f"{self.url} {self.what}"
 
 
 class ClientDrainingError(EbbmarkError):
-    """The client is draining: it takes on nothing new."""
+    """The client is draining, and accepts no new work."""
 
     def __str__(self) -> str:
         return "The client is draining and takes on nothing new. Make another client for further work."
@@ -117,7 +117,7 @@ class RetryAfterError(EbbmarkError):
 
     def __init__(self, seconds: float | timedelta, message: str | None = None) -> None:
         super().__init__(seconds, message)
-        # A delay such as `reset_at - now` can be negative.
+        # Treats a negative delay, such as a late `reset_at - now`, as 0.
         self.seconds = max(seconds.total_seconds() if isinstance(seconds, timedelta) else seconds, 0)
         self.message = message
 
@@ -167,12 +167,12 @@ def count_in(value: int, path: str, least: int, most: int) -> int:
 
 
 def is_passing(error: BaseException) -> bool:
-    """Whether the same call may succeed in a moment."""
+    """Whether the error is transient, so that a retry of the same call may succeed."""
     return isinstance(error, ServerUnreachableError) or (isinstance(error, QueueError) and error.code in _PASSING)
 
 
 def is_refusal(error: BaseException) -> bool:
-    """Whether the server said no, and would say so again."""
+    """Whether the call was refused for good, so that a retry would be refused too."""
     return isinstance(error, QueueError) and error.code != "internal" and error.code not in _PASSING
 
 
@@ -198,5 +198,5 @@ def may_have_been_done(error: BaseException) -> bool:
 
 
 def is_of_store(error: BaseException | None) -> bool:
-    """Whether the store has failed for now, perhaps only for some topics."""
+    """Whether the server's database has failed temporarily, perhaps only for some topics."""
     return isinstance(error, QueueError) and error.code in ("store-unavailable", "outcome-unknown")

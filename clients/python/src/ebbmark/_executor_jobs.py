@@ -28,12 +28,12 @@ _jobs: ContextVar[Jobs] = ContextVar("ebbmark_jobs")
 def watch_executors(loop: asyncio.AbstractEventLoop) -> None:
     """Wraps the loop's `run_in_executor`, once."""
     if not isinstance(loop.run_in_executor, _RunInExecutor):
-        with suppress(AttributeError):  # A loop that is written in C may take no attributes.
+        with suppress(AttributeError):  # A loop that is written in C may not allow this assignment.
             loop.run_in_executor = _RunInExecutor(loop)  # type: ignore[assignment, method-assign]
 
 
 def record_jobs(jobs: Jobs) -> None:
-    """Call this in the handler's context."""
+    """Makes the current handler's executor calls register in `jobs`. Call this in the handler's context."""
     _jobs.set(jobs)
 
 
@@ -75,7 +75,10 @@ class _RunInExecutor:
     def _run_in_default_executor(
         self, func: Callable[..., Any], args: tuple[Any, ...]
     ) -> tuple[Future[Any], asyncio.Future[Any]]:
-        """The loop keeps this executor's own future to itself, so a second future follows the call."""
+        """Runs `func` in the default executor. Returns a future that ends with the thread's work, and asyncio's future.
+
+        The first is a substitute, because the loop does not expose the executor's own future.
+        """
         job: Future[None] = Future()
 
         def run() -> Any:

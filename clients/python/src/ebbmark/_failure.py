@@ -15,7 +15,7 @@ from ._json import encode_fields, milliseconds
 
 _REASON_LENGTH = 1024
 _STACK_LENGTH = 2000
-"""The server keeps only the start of a longer stack."""
+"""The server truncates a longer stack, which would lose the innermost frames."""
 _FRAME_LENGTH = 500
 _OWN_FRAME = re.compile(r'  File "(?![^"]*(?:(?:site|dist)-packages|[\\/]lib[\\/]python\d))')
 """Matches a frame outside of libraries. The server groups dead letters by the innermost one."""
@@ -41,7 +41,7 @@ def failure_fields(reason: object, *, is_final: bool = False) -> bytes:
 
 
 def error_fields(error: BaseException) -> bytes:
-    """Only the fields that describe the error. The caller decides whether and when the task runs again."""
+    """Encodes the nack fields `reason` and `error`. The caller adds whether and when the task runs again."""
     error = _unwrapped(error)
     causes = [{**_identity(cause), "message": _message(cause)} for cause in islice(causes_of(error), _CAUSES)]
     return encode_fields(
@@ -51,14 +51,14 @@ def error_fields(error: BaseException) -> bytes:
 
 
 def _unwrapped(error: BaseException) -> BaseException:
-    """A TaskGroup wraps the error of its child."""
+    """Unwraps exception groups that have a single member, such as a TaskGroup raises."""
     while len(members := _members(error)) == 1:
         error = members[0]
     return error
 
 
 def _stack(error: BaseException) -> str:
-    """The frames of a traceback. If they are too long, it keeps the innermost own frame, and the innermost others."""
+    """Formats the traceback. If it is too long, drops outer frames first, but keeps the innermost one of user code."""
     frames = [frame[:_FRAME_LENGTH].rstrip() + "\n" for frame in traceback.format_tb(error.__traceback__)]
     own = max((index for index, frame in enumerate(frames) if _OWN_FRAME.match(frame)), default=None)
     excess = sum(map(len, frames)) - _STACK_LENGTH
@@ -115,7 +115,7 @@ def _message(value: object) -> str:
     try:
         return _utf8(str(value)[:_REASON_LENGTH])
     except Exception:
-        return ""  # A broken `__str__` is no reason to keep the task.
+        return ""  # A broken `__str__` must not prevent the nack.
 
 
 def _utf8(text: str) -> str:

@@ -19,7 +19,7 @@ def reset_sigterm_in_forks(is_in_handler: Callable[[], object]) -> None:
     forking = threading.local()
 
     def block() -> None:
-        # Python would discard a signal that arrives between the fork and the reset.
+        # Blocks SIGTERM during the fork. Python would discard a signal that arrives before the child's `reset`.
         forking.mask = signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGTERM}) if is_in_handler() else None
 
     def unblock() -> None:

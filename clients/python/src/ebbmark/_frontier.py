@@ -1,4 +1,4 @@
-"""The requests of one crawl, which several crawlers share: a topic for each host.
+"""A frontier holds the requests of one crawl, in a topic for each host. Several crawlers can share it.
 
 A topic's limits hold for all workers together. So they keep the crawlers polite, and no crawler has to know the others.
 """
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from ._base import BaseClient
 
 PATIENCE = 7 * 86_400.0
-"""Seconds. A crawl goes on when its server is back, and until then it has nothing else to do."""
+"""The `retry_for` of crawlers, in seconds. It is long, because a crawler has nothing else to do during an outage."""
 
 Limits = Mapping[str, int | None]
 """Settings of a topic, by their names in the API."""
@@ -30,7 +30,7 @@ _PURGE_SECONDS = 600.0
 
 
 def limits_for(delay: float, most: int | None) -> Limits:
-    """What all crawlers together may do to a host.
+    """Returns the topic settings that limit the load of all crawlers together on one host.
 
     delay: seconds from the end of one request to the next. Then there is never more than one at the same time.
     most: how many requests there may be at the same time, if there is no delay. 0 or None: any number.
@@ -39,16 +39,16 @@ def limits_for(delay: float, most: int | None) -> Limits:
     return {
         "maxInFlight": 1 if milliseconds > 0 else most or None,
         "cooldownMs": milliseconds or None,
-        # A page that was crawled is never crawled again.
+        # Keeps message ids for ever, so that no page is crawled twice.
         "dedupWindowMs": None,
-        # So only a redrive can bring a failed page back.
+        # Keeps dead letters for a year: a failed page's id stays taken, so only a redrive can retry the page.
         "deadRetentionMs": _YEAR_MS,
     }
 
 
 class Frontier:
     def __init__(self, client: BaseClient, name: str) -> None:
-        """Name: of the crawl; begins the names of its topics."""
+        """Opens the crawl `name`, whose topics are `name/<host>`."""
         if not isinstance(name, str) or not name or "*" in name or len(name.encode()) > 150:
             raise invalid("name", repr(name), "a name of at most 150 bytes without *", '"books-1"')
         self.prefix = f"{name}/"
@@ -102,12 +102,12 @@ class Frontier:
         )
 
     async def counts(self) -> dict[str, int]:
-        """How many requests are ready, delayed, leased and done, of all crawlers together."""
+        """Counts the requests of the whole crawl by state: ready, delayed, leased, dead and done."""
         answer = await self.core.ask("GET", self._all)
         return {**answer["counts"], "done": answer["done"]}
 
     async def is_drained(self, waits: float = 0.0) -> bool:
-        """Whether no request waits, and no crawler works on one. Waits for that, at most so many seconds."""
+        """Whether no request is waiting or leased. Waits up to `waits` seconds for that to become true."""
         answer = await self.core.ask("GET", f"{self._all}?drainedWaitMs={waits * 1000:.0f}", waits=waits)
         return bool(answer["drained"])
 

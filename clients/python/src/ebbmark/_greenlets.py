@@ -14,7 +14,7 @@ import sys
 def isolate_running_loop() -> None:
     """Gives the calling greenlet a running loop of its own. Does nothing on a real thread."""
     greenlet = sys.modules.get("greenlet")
-    # Another thread may still be importing the module.
+    # `settrace` is missing while another thread is still importing the module.
     if greenlet is None or not hasattr(greenlet, "settrace") or greenlet.getcurrent().parent is None:
         return
     current = greenlet.getcurrent()

@@ -1,7 +1,7 @@
-"""HTTP/1.1 to one server, on connections that are kept.
+"""An HTTP/1.1 client for one server, with keep-alive connections.
 
-Written for this client because it has to close its sending half while an answer is still to come. That is how it tells
-the server that it waits for no more tasks. Tasks that the server had handed out by then still arrive.
+It is hand-written because it must half-close a connection while the answer is pending. That tells the server to end
+a long poll. Tasks that the server has leased by then still arrive.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from ._errors import ServerUnreachableError
 from ._http_parser import Answer
 
 _CALLS_AT_ONCE = 8
-"""Bounds the calls that wait for no event, and the idle connections. Leases must not wait, and do not count.
+"""The most concurrent calls, and the most idle connections. Long polls and calls to /v1/leases* bypass the limit.
 
 A server has 1,024 connections for all clients, and accepts them slowly when it is busy.
 """
@@ -27,9 +27,9 @@ _SURPLUS_SECONDS = 0.1
 _IDLE_SECONDS = 30.0
 """A connection that was idle for longer is not used again, because a load balancer may have dropped it silently."""
 _PROXIED_POLL_SECONDS = 1.0
-"""A proxy may take a half-close for an abort, and drop an answer that is on its way.
+"""Behind a proxy, a long poll is not half-closed before it is this old. A busy queue answers sooner than that.
 
-Behind a proxy, a long poll is half-closed only at this age. On a busy queue it is answered before.
+A proxy may take a half-close for an abort, and drop an answer that is on its way.
 """
 
 
@@ -38,7 +38,7 @@ def _basic(login: str) -> str:
 
 
 async def _run_within(work: Awaitable[None], seconds: float) -> None:
-    """Replaces `asyncio.wait_for`. Before Python 3.12, that ignores a cancellation that comes just as the work ends."""
+    """Awaits the work with a time-out. Before Python 3.12, `asyncio.wait_for` can swallow a cancellation."""
     running = asyncio.ensure_future(work)
     try:
         await asyncio.wait({running}, timeout=seconds)
@@ -60,9 +60,9 @@ class Http:
         self._tls = (tls or ssl.create_default_context()) if address.is_tls else None
         self._timeout = timeout
         self._may_be_proxied = not is_loopback(address.host)
-        """Many load balancers add no header, so any remote address counts."""
+        """Whether a proxy may be in between. True for any remote address, as many load balancers add no header."""
         self._idle: dict[Connection, float] = {}
-        """Each with the time of its last use, the oldest first."""
+        """Idle connections with the time of their last use, the oldest first."""
         self._busy: set[Connection] = set()
         self._turns = asyncio.Semaphore(_CALLS_AT_ONCE)
         self._time_outs = 0
@@ -95,9 +95,9 @@ class Http:
     ) -> Answer | None:
         """Makes one call.
 
-        waits: how long the server may wait for something before it answers, in seconds.
-        stop: when this is done, the client tells the server that it waits no longer. The call then returns None if the
-        server has no more to say.
+        waits: how many seconds the server may hold the call as a long poll.
+        stop: when this future is done, the client half-closes the connection to end the long poll. The call then
+        returns None if no answer comes.
 
         Raises ServerUnreachableError.
         """
@@ -105,7 +105,7 @@ class Http:
             return await self._call(method, path, body, waits, stop)
         earlier_time_outs = self._time_outs
         async with self._turns:
-            # Fails without sending, so that queued calls do not time out one after another.
+            # Another call timed out while this one was queued. Fails at once, so that the time-outs do not add up.
             if self._time_outs > earlier_time_outs:
                 raise ServerUnreachableError(str(self.address), "gave an earlier call no answer", False)
             try:
@@ -151,7 +151,7 @@ class Http:
             if stop is not None and stop.done():
                 return None
             if isinstance(error, TimeoutError):
-                # A NAT or a load balancer drops all connections at once. Each idle one would cost a retry its time-out.
+                # Closes the idle connections too: a NAT may have dropped them all, and each would cost a time-out.
                 self._close_idle(keep=0)
             was_reset = was_idle and isinstance(error, ConnectionError)
             raise ServerUnreachableError(str(self.address), f"gives no answer: {error}", True, was_reset) from error
@@ -173,7 +173,7 @@ class Http:
     def _keep(self, connection: Connection) -> None:
         self._idle[connection] = time.monotonic()
         if len(self._idle) > _CALLS_AT_ONCE:
-            # Not at once: when many long polls end together, the next ones follow within a few turns of the loop.
+            # Closes the surplus after a delay: when many long polls end together, the next ones soon reuse it.
             asyncio.get_running_loop().call_later(_SURPLUS_SECONDS, self._close_idle, _CALLS_AT_ONCE)
 
     def _close_idle(self, keep: int) -> None:

@@ -18,13 +18,13 @@ class Answer(NamedTuple):
     keeps: bool
     """Whether the connection can carry another call."""
     is_proxied: bool = False
-    """Whether it has a header that only a proxy adds."""
+    """Whether the answer has a `Server` or `Via` header, which only a proxy adds."""
     download_seconds: float = 0
-    """The time from its first byte to its last."""
+    """The time from the answer's first byte to its last."""
 
 
 def read_answer(data: bytearray, has_ended: bool, has_body: bool = True) -> Answer | None:
-    """The answer that the data holds; None while some of it is missing. Raises ValueError if it is not HTTP.
+    """Parses an answer, or returns None while it is incomplete. Raises ValueError if the data is not HTTP.
 
     has_body: false for CONNECT, whose answer ends with its head, whatever its headers say (RFC 9110, 9.3.6).
     """

@@ -1,4 +1,4 @@
-"""Turns what a program gives into JSON text, and says where a value has none."""
+"""Encodes the caller's values as JSON, and reports the path of a value that cannot be encoded."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def encode(value: object, path: str) -> bytes:
 
     Dates, UUIDs and decimals are written as text.
 
-    Raises QueueError `invalid-input` that names the place of a value without JSON text.
+    Raises QueueError `invalid-input` with the path of the first value that cannot be encoded.
     """
     try:
         text = json.dumps(value, default=_plain, allow_nan=False, ensure_ascii=False, separators=(",", ":"))
@@ -41,7 +41,7 @@ def encode(value: object, path: str) -> bytes:
 
 
 def encode_content(name: str, value: object) -> bytes:
-    """The field that carries a payload, a result or a position: bytes go as base64."""
+    """Encodes a payload, a result or a progress position as the JSON field `name`; bytes as `nameBase64`."""
     if isinstance(value, (bytes, bytearray, memoryview)):
         return f'"{name}Base64":"'.encode() + base64.b64encode(value) + b'"'
     return f'"{name}":'.encode() + encode(value, f"/{name}")
@@ -54,13 +54,13 @@ def decode_content(name: str, task: Mapping[str, Any]) -> Any:
 
 
 def encode_fields(**fields: object) -> bytes:
-    """The fields that are not None, as they stand in an object, each followed by a comma."""
+    """Encodes the fields that are not None as members of a JSON object: no braces, and a comma after each."""
     given = {name: value for name, value in fields.items() if value is not None}
     return encode(given, "input")[1:-1] + b"," if given else b""
 
 
 def milliseconds(value: object, path: str) -> int | None:
-    """A duration as the server takes it."""
+    """Converts seconds or a timedelta to whole milliseconds."""
     if value is None:
         return None
     return round(seconds(value, path) * 1000)
@@ -74,14 +74,14 @@ def seconds(value: object, path: str) -> float:
 
 
 def timestamp(value: datetime | None, path: str) -> int | None:
-    """A point in time as the server takes it."""
+    """Converts a datetime to milliseconds since the Unix epoch."""
     if value is None or isinstance(value, datetime):
         return None if value is None else round(value.timestamp() * 1000)
     raise invalid(path, repr(value), "a datetime", "datetime.now(timezone.utc) + timedelta(hours=1)")
 
 
 def _plain(value: object) -> object:
-    """What stands for an object that json does not know."""
+    """Converts an object that `json` cannot encode to a value that it can. Raises TypeError for unknown types."""
     if isinstance(value, Mapping):
         return dict(cast("Mapping[object, object]", value))
     if isinstance(value, enum.Enum):
@@ -103,7 +103,7 @@ def _issue_at(value: object, path: str, depth: int) -> QueueError | None:
     try:
         return _first_issue(value, path, depth)
     except Exception as error:
-        # A serializer is the program's code, and can fail in any way.
+        # Catches everything, because a value's serializer is user code.
         rule = f"a JSON value ({error!s:.200})"
         return invalid(path, f"a value that raises {type(error).__name__}", rule, '{"n": 1}')
 

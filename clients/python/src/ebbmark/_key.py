@@ -27,5 +27,5 @@ def check_key(text: str, path: str) -> str:
     key = text.strip()
     if _KEY.fullmatch(key):
         return key
-    # The text is not shown: it may be a secret all the same.
+    # The error omits the text, because even a malformed key may be a secret.
     raise invalid(path, "the value", "an API key", "ebb_4f0c1d2e3b5a_…, as `ebbmark keys create` prints it")

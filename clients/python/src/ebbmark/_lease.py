@@ -18,12 +18,13 @@ if TYPE_CHECKING:
     from . import _wire as wire
 
 _WAIT_FOR_START_SHARE = 0.25
-"""A task may wait behind handlers that block the event loop for this share of its time-out, or for these seconds."""
+"""A task is released if a blocked event loop delays its start by this share of its time-out."""
 _WAIT_FOR_START_SECONDS = 0.1
+"""The least delay that `has_waited_too_long` allows, however short the time-out is."""
 
 
 class AbortSignal:
-    """Aborts when the attempt ends without the handler: by a time-out, a cancel, a purge, a drain or a lost lease."""
+    """Tells a handler that its attempt was ended from outside: by a time-out, cancel, purge, drain or lost lease."""
 
     def __init__(self) -> None:
         self._ended: concurrent.futures.Future[AttemptEndedError] = signal_safe(concurrent.futures.Future())
@@ -34,13 +35,13 @@ class AbortSignal:
 
     @property
     def reason(self) -> AttemptEndedError | None:
-        """Its `code` says what has ended the attempt. None while the attempt goes on."""
+        """The error whose `code` says what has ended the attempt. None until the signal aborts."""
         return self._ended.result() if self._ended.done() else None
 
     def raise_if_aborted(self) -> None:
-        """Raises the reason. Call this between the steps of long work."""
+        """Raises AttemptEndedError if the signal has aborted. Call this between the steps of long work."""
         if reason := self.reason:
-            # A copy, because the traceback would tie the handler's variables to this signal.
+            # Raises a copy. A traceback on the stored error would keep the handler's variables in memory.
             raise AttemptEndedError(reason.code, reason.detail)
 
     def wait(self, timeout: Duration | None = None) -> bool:
@@ -54,12 +55,15 @@ class AbortSignal:
             self._ended.set_result(reason)
 
     def _on_abort(self, callback: Callable[[], object]) -> None:
-        """The callback runs on the engine's thread, or at once if the signal has aborted."""
+        """Calls back on the engine's thread when the signal aborts, or at once if it has aborted already."""
         self._ended.add_done_callback(lambda _: callback())
 
 
 class Lease:
-    """A task that this client has leased. Only the engine's thread changes it. Its times are by the engine's clock."""
+    """A task that this client has leased. Its times are by the engine's clock.
+
+    Only the engine's thread changes it, except through `claim`.
+    """
 
     def __init__(self, task: wire.LeasedTask, leased_at: float, lease_seconds: float) -> None:
         self.task = task
@@ -75,13 +79,13 @@ class Lease:
         self.started_at: float | None = None
         """When a handler got the task, if its subscriber has a time-out."""
         self.times_out_at = math.inf
-        """The earlier one of both time-outs."""
+        """When the attempt times out: by `max_run_ms` or by the subscriber's `max_run`, whichever comes first."""
         self.timer: asyncio.TimerHandle | None = None
         """Ends the attempt at `times_out_at`."""
         self.saves: set[concurrent.futures.Future[None]] = set()
         """The pending answers of `save_progress`."""
         self.release_refused: concurrent.futures.Future[None] | None = None
-        """None unless an abort has released the task. Done if the release came too late to save the attempt."""
+        """Set when an abort releases the task. Resolves if that release came too late, so that the attempt counts."""
         self.is_extending = False
         self.is_settled = False
         """Whether a settlement is on its way, or was accepted."""
@@ -95,7 +99,7 @@ class Lease:
         return self.task["attempt"] >= self.task["maxAttempts"]
 
     def claim(self) -> bool:
-        """Decides the race between a handler that begins, and the engine that takes the task back. True for the first.
+        """Returns True to the first caller only: the handler that starts the task, or the engine that takes it back.
 
         Any thread may call this.
         """
@@ -113,5 +117,5 @@ class Lease:
 
 
 def safe_id(task: wire.LeasedTask) -> str:
-    """The id without the message id behind the ~, which may be an address with a password in it."""
+    """Returns the task's id for logs. Cuts off the message id after the ~, which may be a URL with a password."""
     return task["id"].split("~", 1)[0]

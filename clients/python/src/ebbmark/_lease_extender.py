@@ -29,16 +29,17 @@ if TYPE_CHECKING:
     from ._core import Core
 
 MOST_TASKS = 1000
-"""That one call may lease or extend."""
+"""The most tasks that one call may lease or extend."""
 _BEATS = 8
+"""A beat is a check for leases that need an extension. This many beats run within `LeaseTimes.lead`."""
 _CATCH_UP_SECONDS = 1.0
-"""How long handlers wait for late extensions. In an outage, those would not end."""
+"""How long `Engine.catch_up` holds handlers back for late extensions. In an outage, those would never finish."""
 _BACKGROUND_RETRY_SECONDS = 3600
 """How long a settlement is repeated after its caller has got an error."""
 
 
 class LeaseTimes(NamedTuple):
-    """In seconds."""
+    """A subscriber's lease time and related durations, in seconds."""
 
     lease: float
     lead: float
@@ -58,9 +59,10 @@ class _Settlement(NamedTuple):
 
 
 class LeaseExtender:
-    """A lease is open, then settled, then over. It goes from open to over if the server has ended it.
+    """Holds a subscriber's leases. A lease is open, then settled (its settlement is sent), then over.
 
-    `abort` ends an attempt that the handler has not ended. A refused settlement makes the lease open again.
+    If the server ends a lease, it goes straight from open to over. A refused settlement makes it open again.
+    `abort` ends an attempt that the handler has not ended.
     """
 
     def __init__(self, core: Core, times: LeaseTimes) -> None:
@@ -113,7 +115,7 @@ class LeaseExtender:
         else:
             self._settle_quietly(lease, kind, fields)
         lease.signal._abort(reason)
-        # In an outage, the retries of a save would block the handler, and keep its child process alive.
+        # Fails pending `save_progress` calls. In an outage, they would block the handler and keep its process alive.
         for answer in list(lease.saves):
             answer.set_exception(AttemptEndedError(reason.code, reason.detail))
 
@@ -123,11 +125,11 @@ class LeaseExtender:
         self.abort(lease, reason, kind)
 
     def offer(self, lease: Lease) -> None:
-        """Notes that a caller is about to begin a task. If its event loop stays blocked, the task goes back."""
+        """Notes that a caller has got a task. Unless the caller calls `claim` in time, the task is released."""
         lease.offered_at = self._loop.time()
 
     def _take_back(self, lease: Lease) -> bool:
-        """Releases an offered task, unless its handler has begun. Returns whether it has done so."""
+        """Releases an offered task, unless its handler has claimed it. Returns whether it released the task."""
         if lease.offered_at is None or not lease.claim():
             return False
         self.release(lease)
@@ -162,7 +164,7 @@ class LeaseExtender:
     # ── extending ───────────────────────────────────────────────────────────────────────────────────────────────────
 
     def is_behind(self) -> bool:
-        """Whether the next look at the leases is late, or the extensions after a late one are still running."""
+        """Whether `_extend_due` is overdue, or has just run late and its extensions are still in flight."""
         return self._is_beat_late() or (bool(self._extensions) and self._loop.time() < self._catches_up_until)
 
     def _is_beat_late(self) -> bool:
@@ -191,7 +193,7 @@ class LeaseExtender:
                 lease.is_extending = True
                 due.append(lease)
         for at in range(0, len(due), MOST_TASKS):
-            # The loop itself keeps only weak references to tasks.
+            # Stores the asyncio task, because the event loop keeps only a weak reference to it.
             call = self._loop.create_task(self._extend(due[at : at + MOST_TASKS]))
             self._extensions.add(call)
             call.add_done_callback(self._extensions.discard)
@@ -200,7 +202,7 @@ class LeaseExtender:
         asked_at = self._loop.time()
         texts = [b'{%s,"leaseMs":%d}' % (lease.id_field, self._times.lease * 1000) for lease in due]
         try:
-            # An extension that comes after the end of the lease would help nobody.
+            # Retries for only `lead` seconds. After that, the leases have expired.
             answer = await self.core.settle({"extend": texts}, self._times.lead)
         except Exception as error:
             if is_too_large(error) and (half := len(due) // 2):
@@ -225,8 +227,8 @@ class LeaseExtender:
     def settle(self, lease: Lease, kind: str, fields: bytes, answer: Future[None]) -> None:
         """Settles a task.
 
-        kind: the list of the settle call that the item goes into.
-        fields: of the item, as JSON, each followed by a comma.
+        kind: `ack`, `nack`, `release`, or `progress`, which leaves the lease open.
+        fields: the settlement's JSON fields, each followed by a comma.
         """
         if reason := lease.signal.reason:
             answer.set_exception(AttemptEndedError(reason.code, reason.detail))
@@ -261,7 +263,8 @@ class LeaseExtender:
             return
         if settlement.is_awaited:
             self._settled(settlement.lease, settlement.kind, error, settlement.answer)
-        # The server may keep the lease during a longer outage. The lease would then lapse, and cost an attempt.
+        # After a transient error, retries in the background although the caller has got the error. The server may keep
+        # the lease through a long outage. Without the settlement, the lease would then expire and cost an attempt.
         has_time = self._loop.time() < settlement.retry_until + _BACKGROUND_RETRY_SECONDS
         if error is not None and is_passing(error) and settlement.kind != "progress" and has_time:
             if settlement.is_awaited:
@@ -284,28 +287,28 @@ class LeaseExtender:
         elif kind != "progress":
             lease.is_accepted = error is None and not lease.signal.aborted
             if error is not None and is_refusal(error) and not lease.signal.aborted:
-                # A smaller result may follow, or a failure.
+                # Reopens the lease, so that the worker can send a smaller result or a nack.
                 lease.is_settled = False
                 self._set_timer(lease)
             else:
                 self._end(lease)
         if answer.done():
-            return  # An abort has ended this save.
+            return  # `abort` has already failed this `save_progress` call.
         if error is None:
             answer.set_result(None)
         else:
             answer.set_exception(error)
 
     def release(self, lease: Lease, fields: bytes = b"") -> Future[None]:
-        """Gives a task back that no handler has begun. The attempt does not count."""
+        """Gives a task back, and logs any error. The attempt does not count."""
         return self._settle_quietly(lease, "release", fields)
 
     def drop(self, lease: Lease, reason: str) -> None:
-        """Fails a task that the program let go of."""
+        """Nacks a task that the program has abandoned without settling it."""
         self._settle_quietly(lease, "nack", encode_fields(reason=reason))
 
     def _settle_quietly(self, lease: Lease, kind: str, fields: bytes) -> Future[None]:
-        """The future has no error: it is logged."""
+        """Settles a lease if it is open. Logs errors, so the returned future always succeeds."""
         answer: Future[None] = answer_to_come()
         done: Future[None] = answer_to_come()
 

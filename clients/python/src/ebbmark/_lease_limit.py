@@ -1,6 +1,6 @@
 """The lease limit is the most tasks that one lease call asks for.
 
-On a slow link, a large answer outlasts its time-out or its leases. Each repeat would cost its tasks an attempt.
+On a slow link, a large answer arrives after the call's time-out or the end of its leases. Its tasks lose an attempt.
 """
 
 from __future__ import annotations
@@ -12,15 +12,15 @@ _DOWNLOAD_SHARE = 0.25
 
 
 class LeaseLimit:
-    """Falls after a lost or a slow answer. After a full answer, it at most doubles."""
+    """Adapts the lease limit. It falls after a lost or slow answer, and at most doubles after a fast, full one."""
 
     def __init__(self, value: int, target_seconds: float) -> None:
-        """Target_seconds: how long a download should take at most."""
+        """Starts with the limit `value`. A download should take at most `target_seconds`."""
         self.value = value
         self._target_seconds = target_seconds
 
     def succeeded(self, tasks: int, download_seconds: float, max_run_ms: float) -> None:
-        """Max_run_ms: the shortest time-out of the tasks."""
+        """Adapts the limit to the speed of a download. `max_run_ms` is the shortest time-out among its tasks."""
         target = min(self._target_seconds, max_run_ms / 1000 * _DOWNLOAD_SHARE)
         if tasks >= self.value or download_seconds > target:
             growth = target / max(download_seconds, target / 2)

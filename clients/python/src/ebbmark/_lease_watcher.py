@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 _TICK_SECONDS = 0.5
 _MIN_AGE_SECONDS = 0.25
-"""Quick tasks end before this age, and so cost no call."""
+"""Only a lease of this age starts a new long poll, so that quick tasks cost no call."""
 _WAIT_SECONDS = 20.0
 _CALL_LEASES = 1000
 
@@ -65,7 +65,7 @@ class LeaseWatcher:
 
     async def _watch(self, ids: list[str]) -> None:
         body = encode({"leaseIds": ids, "waitMs": round(_WAIT_SECONDS * 1000)}, "leaseIds")
-        # After an error the next tick calls again. Extensions also find out that a lease has ended, only later.
+        # Ignores most errors: the next tick polls again, and a refused extension also reveals an ended lease.
         try:
             answer = await self._core.request("POST", "/v1/leases/watch", body, _WAIT_SECONDS)
         except EbbmarkError as error:

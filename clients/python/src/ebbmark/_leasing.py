@@ -33,12 +33,12 @@ if TYPE_CHECKING:
 
 _WAIT_SECONDS = 20.0
 _MOST_TOPICS = 1000
-"""In one lease call."""
+"""The most topics in one lease call."""
 _PREFETCH_SECONDS = 1.0
 """A prefetched task that waits for longer goes back, because other workers may be idle."""
 _HEAD_START_SECONDS = 30.0
 _LAST_HEAD_START_SECONDS = 3600.0
-"""If either suspect is on its last attempt, a shared crash would make it a dead letter."""
+"""The head start if either suspect is on its last attempt, where a crash would make it a dead letter."""
 _BATCH_WAIT_SHARE = 0.1
 """A task's time-out runs from its lease on. The task waits for its batch to fill for at most this share of it."""
 _LAST_POLL_SECONDS = 0.5
@@ -51,7 +51,7 @@ A task that misses its batch goes back, and wastes a turn of its topic's limit.
 class LeaseOptions(NamedTuple):
     topics: Sequence[Topic[Any, Any]]
     fields: bytes
-    """Of each lease call: all but `topics`, `worker`, `max`, `ahead` and `waitMs`, as JSON, each before a comma."""
+    """The options of a lease call as JSON fields, each followed by a comma. `Leasing` adds the other fields."""
     times: LeaseTimes
     prefetch: int
     worker: str | None
@@ -59,9 +59,10 @@ class LeaseOptions(NamedTuple):
 
 
 class Leasing(LeaseExtender):
-    """As many tasks are leased as callers wait for one, and up to `prefetch` more, by one call after the other.
+    """Leases one task for each waiting caller, and up to `prefetch` more. Makes one lease call at a time.
 
-    A taker is the future of a waiting caller. A task that arrives for a caller that has gone is given back at once.
+    A taker is the future on which a caller waits for a task. If a task arrives after its taker was cancelled, it goes
+    to the next taker, is kept as prefetched, or is released.
     """
 
     def __init__(self, core: Core, options: LeaseOptions) -> None:
@@ -72,7 +73,7 @@ class Leasing(LeaseExtender):
         self._fields = encode_fields(topics=[topic.name for topic in options.topics]) + self._common_fields
         self._max_prefetch = options.prefetch
         self._prefetch = options.prefetch
-        """Follows the number of tasks that the worker starts within `_PREFETCH_SECONDS`."""
+        """The current prefetch count. It adapts to how many tasks the worker starts within `_PREFETCH_SECONDS`."""
         self._limit = LeaseLimit(MOST_TASKS, options.times.lead / 3)
         self._handed_over_at = -math.inf
         self._takers: deque[Future[Lease]] = deque()
@@ -89,7 +90,7 @@ class Leasing(LeaseExtender):
         self.ended: Future[None] = signal_safe(Future())
         """Done once `shut_down` or `close` has aborted the open tasks."""
         self._stop: asyncio.Future[None] | None = None
-        """Ends the lease call that is under way; None if there is none."""
+        """Resolving this future ends the lease call in flight. None if there is no such call."""
         self._calling: asyncio.Task[None] | None = None
         self._after_call: list[Callable[[], None]] = []
 
@@ -105,19 +106,19 @@ class Leasing(LeaseExtender):
     # ── taking ──────────────────────────────────────────────────────────────────────────────────────────────────────
 
     def take(self, taker: Future[Lease]) -> None:
-        """Gives the caller a task, or ClientDrainingError once no more will come."""
+        """Queues a taker. It gets a lease, or an error such as ClientDrainingError once no more tasks will come."""
         self.core.subscribers.add(self)
         self._takers.append(taker)
         while self._ahead and self._takers:
             self._hand_over(self._ahead.popleft())
-        # A slow worker prefetches nothing, because each task that it gives back goes behind the topic's backlog.
+        # Prefetches more only for a fast worker. A slow one would release tasks, which puts them behind the backlog.
         if not self._ahead and self._loop.time() - self._handed_over_at < _PREFETCH_SECONDS / 2:
             self._prefetch = min(self._max_prefetch, max(1, self._prefetch * 2))
         self._lease_soon()
         self._end_takers()
 
     def awaited_topics(self) -> list[str]:
-        """This subscriber's topics with a task whose result a handler waits for. Any thread may call this."""
+        """Returns this subscriber's topics in which a handler awaits a task's result. Any thread may call this."""
         names = set[str]() if self.is_shut_down else set(self.core.result_waits.copy().values())
         return [name for name in names if any(topic.matches(name) for topic in self._topics)][:_MOST_TOPICS]
 
@@ -137,7 +138,7 @@ class Leasing(LeaseExtender):
         raise ClientDrainingError
 
     def leave(self) -> None:
-        """A caller waits no longer. If it was the last one, the lease call ends."""
+        """Removes cancelled takers. If no taker remains, ends the lease call in flight."""
         self.forget_cancelled()
         if not self._takers:
             self._stop_call()
@@ -154,7 +155,8 @@ class Leasing(LeaseExtender):
                 self._handed_over_at = self._loop.time()
                 taker.set_result(lease)
                 return
-        # The server applies these rules too. But a taker can leave during the call, as those of a batch do.
+        # No taker is left, for example because a batch has started. Keeps the task as prefetched, unless its time-out
+        # is running or this is its last attempt. The server applies the same rules to prefetching.
         may_wait = lease.max_run_ms is None and not lease.is_last_attempt
         if may_wait and len(self._ahead) < self._max_prefetch and not self.is_stopped:
             self._ahead.append(lease)
@@ -233,7 +235,7 @@ class Leasing(LeaseExtender):
             self._stop.set_result(None)
 
     def _lease_soon(self) -> None:
-        """At the end of this turn of the loop, so that one call serves all callers that wait by then."""
+        """Schedules a lease call for the next loop iteration, so that one call serves all takers queued by then."""
         if not self._is_due and self._stop is None:
             self._is_due = True
             self._loop.call_soon(self._lease)
@@ -252,7 +254,7 @@ class Leasing(LeaseExtender):
         core = self.core
         fields = self._fields + (b'"runsSuspect":true,' if self._suspects() else b"")
         asked_at = self._loop.time()
-        # A poll that outlives its takers would use up a topic's limit for tasks that no handler can start.
+        # Ends the long poll when the filling batch starts. Later tasks would use up their topic's limit for nothing.
         waits = min(_WAIT_SECONDS, max(0, self.batch_starts_at - asked_at))
         error: Exception | None = None
         try:
@@ -268,7 +270,7 @@ class Leasing(LeaseExtender):
                 await rest(min(waits, pause_after(1)), stop)
         except Exception as failure:
             if is_refusal(failure) or not isinstance(failure, QueueError):
-                # The server would refuse the next call as well, so the callers have to know.
+                # Passes the error to the waiting callers, because the next call would fail too.
                 error = None if stop.done() else failure
             else:
                 log.warning("failed to lease tasks: %s; will retry", failure)
@@ -305,7 +307,11 @@ class Leasing(LeaseExtender):
         return [self._hold(task, download_seconds) for task in tasks]
 
     async def _snooze_suspects(self, leases: list[Lease]) -> None:
-        """Gives each suspect a head start, so that a task that kills this process costs the others no attempt."""
+        """Admits each suspect among these leases, or snoozes it while another suspect has its head start.
+
+        A suspect is a task with lapses: attempts that ended without a report, perhaps because it crashed its worker.
+        Its head start is the time in which this process starts no other suspect. So a crash costs those no attempt.
+        """
         engine = self.core.engine
         releases: list[Future[None]] = []
         for lease in [lease for lease in leases if lease.task.get("lapses")]:
@@ -323,7 +329,10 @@ class Leasing(LeaseExtender):
         return engine.suspects
 
     def _head_start(self, *suspects: Lease) -> float:
-        """Seconds. It is bounded (Q5), because a suspect may run for ever, or wait for the result of another one."""
+        """Returns how many seconds must lie between the starts of these suspects.
+
+        The time is bounded (promise Q5), because a suspect may run for ever, or wait for the other one's result.
+        """
         if any(suspect.is_last_attempt for suspect in suspects):
             return _LAST_HEAD_START_SECONDS
         # One lapse proves little, because a worker that dies loses all of its leases.
@@ -346,7 +355,7 @@ class Leasing(LeaseExtender):
                     lambda: self._request(self._fields, most), retry_for=self.core.retry_for
                 )
                 self._ahead.extend(leases)
-            # The caller may stop polling while its process lives on.
+            # Releases the prefetched tasks after a while, because the caller may never poll again.
             self._give_back_after(self._times.lead)
             return bool(self._ahead)
 
@@ -366,7 +375,7 @@ def take_batch(leasing: Leasing, size: int, wait: float, batch: Future[list[Leas
         leasing.batch_starts_at = math.inf
         for timer in timers:
             timer.cancel()
-        # The lease call ends by itself. After a half-close, a proxy would drop tasks that are on their way.
+        # Cancels the unserved takers, but not the lease call: after a half-close, a proxy could drop its answer.
         if sum([taker.cancel() for taker in takers]):
             leasing.forget_cancelled()
         if error := takers[0].exception():

@@ -1,4 +1,4 @@
-"""Repeats calls that may succeed in a moment."""
+"""Retries calls after transient errors, with backoff."""
 
 from __future__ import annotations
 
@@ -14,16 +14,16 @@ T = TypeVar("T")
 
 _FIRST_PAUSE = 0.2
 _LONGEST_PAUSE = 2.0
-"""Less than the 3 s that a drain has after its deadline, so the drain reaches a server that is back by then."""
+"""Shorter than the 3 s for which a closing client tries to settle, so that a retry falls within that time."""
 
 
 def pause_after(failures: int) -> float:
-    """Seconds: 0.1 to 0.2 at first, doubling up to 1 to 2."""
+    """Returns the backoff in seconds, with jitter: 0.1 to 0.2 after one failure, doubling up to 1 to 2."""
     return float(min(_FIRST_PAUSE * 2 ** min(failures - 1, 10), _LONGEST_PAUSE)) * random.uniform(0.5, 1)
 
 
 class Link:
-    """The way to the server, which all calls of a client share.
+    """The retry state that all calls of a client share.
 
     While the server cannot be reached, calls wait for one common pause, then all try again. Calls that fail together
     count as one failure: only a call that began after the last pause makes the next one longer.
@@ -44,7 +44,7 @@ class Link:
     ) -> T:
         """Repeats a call until it succeeds, or the server refuses it.
 
-        retry_for: ends this so many seconds after the first failure.
+        retry_for: the retries end this many seconds after the first failure.
         stop: once this is done, a failed call is not repeated.
         """
         loop = asyncio.get_running_loop()

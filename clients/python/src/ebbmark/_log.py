@@ -19,7 +19,7 @@ def _print_error() -> None:
 
 
 class _Log:
-    """Contains the errors of the program's log handlers. They would interrupt a time-out, a retry or a drain."""
+    """Logs, and catches errors of the program's log handlers. They would interrupt a time-out, a retry or a drain."""
 
     def _write(self, level: int, text: str, *values: object, exc_info: BaseException | bool | None = None) -> None:
         try:
@@ -43,7 +43,7 @@ class LogQueue(logging.Filter):
         super().__init__()
         self._engine_thread = engine_thread
         self._calls: queue.Queue[Callable[[], None]] = queue.Queue()
-        # The first filter, so that the program's filters see each record only once.
+        # Runs before the program's filters, which would otherwise see a queued record twice.
         _logger.filters.insert(0, self)
 
     def filter(self, record: logging.LogRecord) -> bool:

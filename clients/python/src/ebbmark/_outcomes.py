@@ -21,7 +21,7 @@ T = TypeVar("T", bound=BaseTask[Any])
 def fail_unreadable(tasks: list[T]) -> list[T]:
     """Fails each task of a batch whose payload does not fit its class. Returns the other tasks.
 
-    In the handler, that error would fail the whole batch. A single task has no neighbours, so it stays unread.
+    Inside the handler, that error would fail the whole batch. A batch of one task needs no such check.
     """
     if len(tasks) == 1:
         return tasks
@@ -36,7 +36,7 @@ def fail_unreadable(tasks: list[T]) -> list[T]:
 
 
 def outcomes_of(returned: object, count: int) -> Sequence[object]:
-    """One outcome for each task of a batch: a result, or an exception. Raises UnrecoverableError."""
+    """Returns a result or an exception for each task. Raises UnrecoverableError if `returned` has the wrong form."""
     if returned is None or inspect.iscoroutine(returned):
         return [_outcome_of(returned)] * count
     outcomes = cast("Sequence[object]", returned) if isinstance(returned, (list, tuple)) else ()
@@ -47,7 +47,7 @@ def outcomes_of(returned: object, count: int) -> Sequence[object]:
 
 
 def _outcome_of(value: object) -> object:
-    """A coroutine has not done its work yet. So its task is retried, unlike a task with an unusable result."""
+    """Returns the value, but a TypeError for a coroutine. Its work never ran, so its task should be retried."""
     if not inspect.iscoroutine(value):
         return value
     value.close()
@@ -55,12 +55,12 @@ def _outcome_of(value: object) -> object:
 
 
 def _finished_badly(error: BaseException) -> UnrecoverableError:
-    """The handler has done its work, but returned an unusable value. A retry would repeat both."""
+    """Returns the error that dead-letters a task with an unusable result. A retry would repeat the work in vain."""
     return UnrecoverableError(f"{error} (the handler had finished)")
 
 
 def settle_all(tasks: Sequence[BaseTask[Any]], outcomes: Sequence[object]) -> list[Future[None]]:
-    """Settles each task that is still open. The futures have no errors: they are logged."""
+    """Settles each task that is still open. Logs errors, so the returned futures always succeed."""
     logged: set[int] = set()
     answers: list[Future[None]] = []
     has_aborted = any(task.signal.aborted for task in tasks)
@@ -71,7 +71,7 @@ def settle_all(tasks: Sequence[BaseTask[Any]], outcomes: Sequence[object]) -> li
         if not task.settled and not task.signal.aborted:
             answers.append(answer_to_come())
             if has_aborted and _is_lease_lost(outcome):
-                # The end of one attempt has stopped the handler of a batch. That is no failure of its other tasks.
+                # Another task's abort has stopped the batch's handler. Releases this task, as it did not fail.
                 task._release(None, UNSET, None).add_done_callback(partial(_finish, answers[-1]))
             else:
                 _settle(task, outcome, answers[-1])

@@ -18,14 +18,15 @@ if TYPE_CHECKING:
 _NAME_BYTES = 128
 _CONNECTION_SECONDS = 86_400.0
 _LONG_GONE_SECONDS = 10.0
-"""A disconnected worker connects again after at most a third of this."""
+"""Caps `return_after` when it sets the pause before a reconnect. The pause is 10% to 30% of the smaller one."""
 
 
 class Presence:
     def __init__(self, core: Core, worker: str | None, return_after_ms: int | None) -> None:
         self.worker = worker or f"{socket.gethostname()}:{os.getpid()}"[-_NAME_BYTES:]
         if return_after_ms is not None:
-            # The server ends all leases of a name. Forked children and restarted containers must not share one.
+            # Makes the name unique, because the server ends all leases of a disconnected name. Forked children and
+            # restarted containers could otherwise share a name.
             self.worker = f"{self.worker}/{os.urandom(3).hex()}".encode()[-_NAME_BYTES:].decode(errors="ignore")
         self._core = core
         self._return_after_ms = return_after_ms
@@ -48,5 +49,5 @@ class Presence:
                 if is_refusal(error):
                     log.warning("failed to stay connected: %s; return_after has no effect", error)
                     return
-            # The pauses of `Link` could outlast `return_after`.
+            # Reconnects without `Link`, whose backoff could outlast `return_after`.
             await asyncio.sleep(min(return_after_ms / 1000, _LONG_GONE_SECONDS) * random.uniform(0.1, 0.3))

@@ -32,7 +32,10 @@ class _Producer:
 
 
 class PublishBatcher:
-    """A topic is in at most one call at a time, which keeps its order. The `kind` of an item is its topic."""
+    """Batches publishes. A topic is in at most one call at a time, which keeps its order.
+
+    The `kind` of an item is its topic.
+    """
 
     def __init__(self, core: Core) -> None:
         self._core = core
@@ -43,7 +46,7 @@ class PublishBatcher:
         """The waiting items of topics that are in a call."""
         self._calls: set[asyncio.Task[None]] = set()
         self._call_bytes = CALL_BYTES
-        """Shrinks when a proxy or the server finds a call too large."""
+        """The current size limit of a call. It shrinks when a proxy or the server refuses a call as too large."""
         self._shrunk_at = 0.0
         self._is_flush_due = False
         self._has_given_up = False
@@ -55,7 +58,7 @@ class PublishBatcher:
             waiting = self._ready.setdefault(item.kind, deque())
         waiting.append(item)
         if not self._is_flush_due:
-            # At the end of this turn of the loop, so that the call takes all that the program has added by then.
+            # Flushes in the next loop iteration, so that the call includes all items added by then.
             self._is_flush_due = True
             self._core.loop.call_soon(self._flush)
 
@@ -80,7 +83,7 @@ class PublishBatcher:
         room = self._call_bytes
 
         def fits(item: Item[wire.Enqueued]) -> bool:
-            # An item that is larger than a call should be goes alone.
+            # An item that exceeds the size limit gets a call of its own.
             return not batch or (len(batch) < _CALL_TASKS and len(item.text) < room)
 
         while self._ready and fits(next(iter(self._ready.values()))[0]):
@@ -123,7 +126,7 @@ class PublishBatcher:
             )
         except Exception as error:
             self._has_given_up = is_passing(error)
-            # A copy of this process, such as a restored snapshot, uses the same id.
+            # Takes a new producer id if a copy of this process, such as a restored snapshot, has used the same one.
             if isinstance(error, QueueError) and error.code == "sequence-reused":
                 producer.id = _Producer().id
             if is_too_large(error) and len(items) > 1:

@@ -1,4 +1,4 @@
-"""Encodes a task for the server, and keeps the books of `publish_many`."""
+"""Encodes a task for the server, and tracks the progress of `publish_many`."""
 
 from __future__ import annotations
 
@@ -97,7 +97,10 @@ def publish(
     submit: Callable[..., None] | None = None,
     **options: Unpack[PublishOptions],
 ) -> Future[wire.Enqueued]:
-    """Submit: passes the task to the engine's thread, in place of `Engine.submit`."""
+    """Encodes a task and queues it for sending. Returns the future of the server's answer.
+
+    submit: passes the task to the engine's thread, in place of `Engine.submit`.
+    """
     item = _encode(topic, payload, options)
     (submit or core.engine.submit)(core.publish, item)
     return item.answer
@@ -108,7 +111,7 @@ def refusal_of(answer: wire.Enqueued) -> QueueError | None:
 
 
 def id_of(answer: wire.Enqueued) -> str:
-    """Raises the error of a task that the server refused."""
+    """Returns the id of a published task. Raises QueueError if the server refused the task."""
     if error := refusal_of(answer):
         raise error
     assert answer["id"] is not None
@@ -116,7 +119,7 @@ def id_of(answer: wire.Enqueued) -> str:
 
 
 class BulkPublish:
-    """The tasks of one `publish_many` whose answers are not counted yet, the oldest first."""
+    """The state of one `publish_many`. Its window holds the tasks whose answers are not counted yet, oldest first."""
 
     def __init__(self, core: Core, on_refused: Callable[[QueueError, NewTask], object] | None) -> None:
         self.summary = PublishSummary()
@@ -155,11 +158,14 @@ class BulkPublish:
         return self._window[0][1].answer if self._window and (is_last or is_full) else None
 
     def under_way(self) -> list[Future[wire.Enqueued]]:
-        """The answers to wait for before an error is raised. The end of a `with` block would cancel their tasks."""
+        """Returns the uncounted answers. Wait for them before raising: closing the client would cancel their calls."""
         return [item.answer for _, item in self._window]
 
     def report_refusals(self) -> None:
-        """Passes the remaining refusals to `on_refused`, after the wait for `under_way`. The first error prevails."""
+        """Passes the remaining refusals to `on_refused`. Call this once the answers of `under_way` have arrived.
+
+        Ignores further errors, because the caller is about to raise the first one.
+        """
         for _ in range(len(self._window)):
             with suppress(Exception):
                 self.blocker()

@@ -22,7 +22,10 @@ def watch_subtasks(loop: asyncio.AbstractEventLoop) -> None:
 
 
 def on_subtask_exit(callback: Callable[[SystemExit], object]) -> None:
-    """Call this in the handler's context. The reference is weak, because copies of the context outlive the handler."""
+    """Calls back if a subtask of the current handler raises SystemExit. Call this in the handler's context.
+
+    The reference to the callback is weak, because copies of the context outlive the handler.
+    """
     _on_exit.set(weakref.ref(callback))
 
 
@@ -39,7 +42,7 @@ class _TaskFactory:
 
 
 def _report_exit(task: asyncio.Future[Any]) -> None:
-    # `exception()` would silence asyncio's log of errors that the program never retrieves.
+    # Reads the private field, because `exception()` would silence asyncio's log of errors that are never retrieved.
     error = getattr(task, "_exception", None)
     if isinstance(error, SystemExit) and (callback := _on_exit.get()()):
         callback(error)

@@ -31,7 +31,7 @@ def _items(mapping: Any) -> list[list[Any]]:
 
 
 def _sorted(values: Any) -> list[Any]:
-    """Equal sets get the same JSON in each process."""
+    """Sorts the members of a set, so that equal sets get the same JSON in each process."""
     return sorted(values, key=repr)
 
 
@@ -73,10 +73,10 @@ _BASES: dict[type, _Convert] = {str: str.__str__, int: int.__int__, float: float
 
 
 class TaggedJson:
-    """A subclass can add types under the tag `$object`."""
+    """Converts values to and from tagged JSON. A subclass can add types under the tag `$object`."""
 
     def pack(self, value: Any) -> Any:
-        """Raises TypeError if a value has a type that is not supported."""
+        """Converts a value to tagged JSON. Raises TypeError for a type that is not supported."""
         kind: type = value.__class__
         if value is None or kind is bool or _is_exact(kind, value):
             return value
@@ -90,13 +90,13 @@ class TaggedJson:
         if (parts := self.split_object(value)) is not None:
             return {"$object": self.pack(parts)}
         for base, convert in _BASES.items():
-            # Libraries return subclasses for plain values. For example, lxml does so for the text of a link.
+            # Packs a subclass as its base type. For example, lxml returns the text of a link as a subclass of str.
             if isinstance(value, base):
                 return self.pack(convert(value))
         raise TypeError(f"the {kind.__name__} {value!r:.80} is no plain value, such as a text, a date or a dict")
 
     def unpack(self, value: Any) -> Any:
-        """Raises ValueError or another error if `pack` has not made the value."""
+        """Reverses `pack`. Raises ValueError or another error for malformed input."""
         if isinstance(value, list):
             return [self.unpack(item) for item in value]  # pyright: ignore[reportUnknownVariableType]
         if not isinstance(value, dict):

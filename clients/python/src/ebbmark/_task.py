@@ -23,11 +23,11 @@ if TYPE_CHECKING:
     from ._leasing import Leasing
 
 _FROM_KEY = "idempotency-key:"
-"""Begins the message ids that the server makes of an `Idempotency-Key` header."""
+"""The prefix of the message ids that the server derives from an `Idempotency-Key` header."""
 
 
 class Settler(Protocol):
-    """The way from a task to the extender of its lease, which may be in the parent process."""
+    """Passes a task's settlements to its `LeaseExtender`, which may be in the parent process."""
 
     signal: AbortSignal
 
@@ -38,10 +38,10 @@ class Settler(Protocol):
 
 
 class LocalSettler:
-    """Settles a task of this process. If the program lets go of the task without settling it, the task fails."""
+    """Settles a task of this process. If the task is garbage-collected while it is unsettled, this nacks it."""
 
     def __init__(self, leasing: Leasing, lease: Lease, owner: object) -> None:
-        """Owner: the subscriber, which keeps the client open."""
+        """Keeps a reference to `owner`, the subscriber, so that its client is not garbage-collected and closed."""
         self.signal = lease.signal
         self._leasing = leasing
         self._lease = lease
@@ -77,7 +77,7 @@ class BaseTask(Generic[Payload]):
         self.metadata = task["metadata"]
         self.priority = task["priority"]
         self.attempt = task["attempt"]
-        """1 for the first delivery. Only failures raise it."""
+        """The number of this attempt, from 1. Failures increase it; releases and snoozes do not."""
         self.max_attempts = task["maxAttempts"]
         self.progress: Any = decode_content("progress", task)
         """What an earlier attempt saved with `save_progress`; None if none did."""
@@ -93,7 +93,7 @@ class BaseTask(Generic[Payload]):
 
     @cached_property
     def payload(self) -> Payload:
-        """Raises TypeError or ValueError if the class that the `Topic` names cannot be built from the payload."""
+        """The payload, as the type that the `Topic` names. Raises TypeError or ValueError if it does not fit."""
         payload: Payload = from_json(self._payload_type, decode_content("payload", self._wire))
         return payload
 
@@ -124,7 +124,7 @@ class BaseTask(Generic[Payload]):
         return b'"ranMs":%d,' % round((time.monotonic() - self._begun_at) * 1000)
 
     def _release(self, delay: Duration | None, payload: object, priority: int | None) -> Future[None]:
-        # A delay such as `reset_at - now` can be negative. That must not fail the attempt.
+        # Treats a negative delay, such as a late `reset_at - now`, as 0. An error would fail the attempt.
         if isinstance(delay, (int, float, timedelta)):
             delay = max(delay.total_seconds() if isinstance(delay, timedelta) else delay, 0)
         fields = encode_fields(delayMs=milliseconds(delay, "delay"))
@@ -139,14 +139,14 @@ class BaseTask(Generic[Payload]):
 
 
 class Task(BaseTask[Payload]):
-    """Each method raises AttemptEndedError if the attempt has ended, and another worker may have the task."""
+    """A leased task. Its methods raise AttemptEndedError if the attempt was aborted, for example by a time-out."""
 
     def success(self, result: object = None) -> None:
-        """The task is done. `result` is any JSON value or bytes, for callers that wait for it."""
+        """Completes the task. `result` is any JSON value or bytes, for callers that wait for it."""
         wait_for(self._success(result))
 
     def fail(self, reason: object, *, payload: object = UNSET, priority: int | None = None) -> None:
-        """The task comes back after the topic's backoff, or goes to the dead letters after its last attempt.
+        """Fails the attempt. The task returns after the topic's backoff, or is a dead letter after its last attempt.
 
         reason: text, or an exception, whose class, causes and traceback the queue keeps. An UnrecoverableError sends
             the task to the dead letters at once, and a RetryAfterError says when it comes back.
@@ -155,7 +155,7 @@ class Task(BaseTask[Payload]):
         wait_for(self._fail(reason, payload, priority))
 
     def release(self, *, payload: object = UNSET, priority: int | None = None) -> None:
-        """Gives the task back unworked. Another worker gets it at once, and the attempt does not count.
+        """Gives the task back to the queue without a delay. The attempt does not count.
 
         payload, priority: new ones for the next attempt.
         """

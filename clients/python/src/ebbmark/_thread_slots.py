@@ -1,4 +1,4 @@
-"""Runs the slots of a worker as threads."""
+"""Runs a worker's slots as threads. A slot is one unit of concurrency: it runs one handler at a time."""
 
 from __future__ import annotations
 
@@ -16,13 +16,13 @@ from ._worker import GRACE_SECONDS, TICK_SECONDS, Slot, Worker
 
 BatchHandler: TypeAlias = Callable[[Sequence[Task[Any]]], object]
 Runner: TypeAlias = AbstractContextManager[Callable[[], BatchHandler]]
-"""Lives as long as its slot. Its function returns the handler, once that is ready for a task."""
+"""A context that stays open as long as its slot. It yields a function that prepares and returns the handler."""
 
 
 def run_in_threads(worker: Worker, new_runner: Callable[[], Runner]) -> None:
     """Supervises the slots in the calling thread, until the client drains. Signal handlers run meanwhile."""
     context = contextvars.copy_context()
-    # Released when a slot ends. Not an Event: Ctrl-C can interrupt its wait halfway, which then raises a RuntimeError.
+    # A slot releases this lock when it ends. `Event.wait` could raise a RuntimeError if Ctrl-C interrupted it.
     ended = threading.Lock()
     ended.acquire()
     threads: list[threading.Thread] = []
@@ -41,7 +41,7 @@ def run_in_threads(worker: Worker, new_runner: Callable[[], Runner]) -> None:
 
     try:
         while (slots := worker.supervise()) is not None:
-            # Not an executor's threads: a program that ends would wait for their handlers.
+            # Uses daemon threads. With an executor, the program would wait at exit for running handlers.
             added = [threading.Thread(target=run, args=(slot,), name="ebbmark-slot", daemon=True) for slot in slots]
             for thread in added:
                 thread.start()

@@ -22,8 +22,8 @@ class Topic(Generic[Payload, Result]):
 
     welcome = Topic("mail/welcome", payload=Mail, result=Receipt)
 
-    The client rebuilds dataclasses, pydantic models and msgspec structs from their JSON. Other types, such as a
-    `TypedDict` or `list[str]`, only inform the type checker.
+    The client rebuilds dataclasses, pydantic models, msgspec structs, enums and dates from their JSON, also inside
+    lists and dicts. It does not validate other types: a `TypedDict` or `list[str]` only informs the type checker.
     """
 
     name: str

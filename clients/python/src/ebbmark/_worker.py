@@ -1,4 +1,4 @@
-"""The slots of one `run`, whether they are threads or asyncio tasks, and the handlers that hang in them."""
+"""A worker is one call of `run`. It has `concurrency` slots: threads or asyncio tasks that each run one handler."""
 
 from __future__ import annotations
 
@@ -30,18 +30,18 @@ TICK_SECONDS = 0.25
 GRACE_SECONDS = 1.0
 """How long a handler may take to return after its attempt has ended."""
 _SPARE_SLOTS = 100
-"""More than the attempts of one task, so that a single task that hangs cannot stop a worker."""
+"""How many slots may hang beyond `concurrency`. One task with the default 15 attempts cannot use them up."""
 
 handling: ContextVar[tuple[object, ...]] = ContextVar("ebbmark_handling", default=())
-"""The clients whose handlers have called the running code."""
+"""The clients in whose handlers the current code runs. Empty outside a handler."""
 _workers: weakref.WeakSet[Worker] = weakref.WeakSet()
-# The threads of an executor or a pool fork on behalf of a handler, but lack its context.
+# While a worker exists, a fork on any thread but the main one counts as a handler's. Pool threads lack its context.
 reset_sigterm_in_forks(lambda: handling.get() or (_workers and threading.current_thread() != threading.main_thread()))
 
 
 class Health(NamedTuple):
     healthy: bool
-    """False while hung handlers fill a worker's slots or an executor, or block its loop, or after `run` has raised."""
+    """False while hung handlers fill a worker's slots or an executor, or block its event loop, or if `run` raised."""
     running: int
     """Handlers that work on a task."""
     hung: int
@@ -53,18 +53,18 @@ class Slot:
     """Runs one handler after the other, until no task will come or a handler hangs."""
 
     tasks: Sequence[BaseTask[Any]] = ()
-    """Those of the running handler."""
+    """The tasks of the running handler."""
     leases: Sequence[Lease] = ()
     jobs: Jobs = field(default_factory=Jobs)
     is_calling: bool = False
-    """See `calling_queue`."""
+    """Whether the handler is waiting for a call to the server. See `calling_queue`."""
     overdue_since: float | None = None
     is_hung: bool = False
     has_ended: bool = False
 
 
 def is_abandoned(tasks: Sequence[BaseTask[Any]]) -> bool:
-    """Whether a handler should stop: no task of its own is open, and one ended without it."""
+    """Whether a handler should stop: at least one of its tasks is aborted, and all others are settled."""
     return any(task.signal.aborted for task in tasks) and all(task.signal.aborted or task.settled for task in tasks)
 
 
@@ -75,7 +75,7 @@ _handler_slot: ContextVar[Slot | None] = ContextVar("ebbmark_slot", default=None
 def calling_queue() -> Generator[None]:
     """Keeps a handler from counting as hung during a call that it has begun before its attempt ended.
 
-    Such a call takes no signal, and an outage holds it for as long as the client retries.
+    The abort signal cannot interrupt such a call, and in an outage it lasts as long as the client retries.
     """
     slot = _handler_slot.get()
     if slot is None or is_abandoned(slot.tasks):
@@ -89,9 +89,9 @@ def calling_queue() -> Generator[None]:
 
 
 class Worker:
-    """A new slot replaces a hung one, until `_SPARE_SLOTS` more hang than the worker has slots.
+    """Tracks the slots of one `run`, and replaces those whose handlers hang, because Python cannot kill a thread.
 
-    Python cannot end a thread.
+    It stops replacing slots while `concurrency + _SPARE_SLOTS` of them hang.
     """
 
     def __init__(self, subscriber: BaseSubscriber[Any, Any], concurrency: int, size: int, wait: Duration) -> None:
@@ -126,7 +126,7 @@ class Worker:
         self._engine.submit(self.leasing.shut_down)
 
     def given_back(self) -> Future[None] | None:
-        """Ends when the server has confirmed the releases of `stop`. None: it has already.
+        """Returns a future that waits up to 3 s for the server to confirm the releases of `stop`, or None if it has.
 
         `run` waits for this, because a process of `multiprocessing` ends without the hooks of `atexit`.
         """
@@ -136,7 +136,7 @@ class Worker:
     # ── called by slots ─────────────────────────────────────────────────────────────────────────────────────────────
 
     def take(self) -> Future[list[Lease]]:
-        """The future fails with ClientDrainingError or ClientClosedError once no task will come."""
+        """Requests the next batch. The future fails with ClientDrainingError or ClientClosedError if none will come."""
         if self.leasing.is_stopped and self.leasing.awaited_topics():
             return self._engine.start(self.leasing.take_awaited(self._size))
         batch: Future[list[Lease]] = answer_to_come()
@@ -144,7 +144,7 @@ class Worker:
         return batch
 
     def enter_handler(self, slot: Slot) -> None:
-        """Call this in a context of the handler's own."""
+        """Records the handler's client and slot in context variables. Call this in the handler's own context."""
         handling.set((*handling.get(), self.subscriber._client))
         _handler_slot.set(slot)
 
@@ -159,7 +159,7 @@ class Worker:
                 self._error = self._error or error
                 self._engine.submit(self.leasing.core.count_slots, -1)
 
-    # ── called by the supervisor, once in each tick ─────────────────────────────────────────────────────────────────
+    # ── called by the supervisor (the loop in `run`), once in each tick ─────────────────────────────────────────────
 
     def supervise(self) -> list[Slot] | None:
         """Returns the slots to start, or None if the work is over. Raises the error that has ended a slot."""
@@ -178,7 +178,7 @@ class Worker:
             if self.leasing.is_stopped:
                 if not active:
                     return None
-                # During a drain, a handler may wait for the result of a task that only this worker can run.
+                # Adds a slot during a drain only if a handler awaits a task that this worker may have to run itself.
                 free = min(free, 1 if self.leasing.awaited_topics() else 0)
             added = [Slot() for _ in range(free)]
             if added:
@@ -190,7 +190,7 @@ class Worker:
         """Finds hung handlers in place of a supervisor that is blocked. Runs on the engine's thread."""
         if not self.leasing.is_stopped:
             self._engine.loop.call_later(TICK_SECONDS, self._watch)
-        # The engine must not wait: a signal handler that has interrupted the supervisor may be waiting for it.
+        # Never blocks on the lock. The supervisor may hold it, interrupted by a signal handler that awaits the engine.
         if self._is_blocked() and self._lock.acquire(blocking=False):
             try:
                 self._find_hung()
@@ -227,7 +227,7 @@ class Worker:
 
 def health_of(workers: Sequence[Worker]) -> Health:
     each = [worker.health() for worker in workers]
-    # Workers on one event loop share its default executor.
+    # Checks the hung jobs of all workers together, because workers on one event loop share its default executor.
     is_starved = fill_an_executor(jobs for worker in workers for jobs in worker.hung_jobs())
     is_healthy = all(one.healthy for one in each) and not is_starved
     return Health(is_healthy, sum(one.running for one in each), sum(one.hung for one in each))

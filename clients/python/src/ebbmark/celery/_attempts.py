@@ -24,9 +24,12 @@ from ._messages import Message
 _KILLED = (False, None, None)
 """The outcome of a greenlet that a cold shutdown has killed, or of a task that never began. Celery sees a success."""
 _HAS_ENDED = "ebbmark_has_ended"
-"""A field of the request. The pool copies the request only when it has a free slot."""
+"""Marks the request of an aborted attempt. The pool sees it, as it copies a request only when a slot is free."""
 _GRACE_SECONDS = 0.2
-"""The pool reports a skipped task as started, and then as finished. A signal in between could hit the next task."""
+"""The delay before an aborted task is stopped.
+
+The pool reports a skipped task as started, and then as finished. A kill signal in between could hit the next task.
+"""
 
 
 class _Skipped(BaseException):
@@ -34,7 +37,7 @@ class _Skipped(BaseException):
 
 
 def follow_attempts() -> None:
-    """Call this before the pool starts. Does nothing without Celery."""
+    """Connects to Celery's task signals, if Celery is loaded. Call this before the pool starts."""
     if signals := sys.modules.get("celery.signals"):
         signals.task_received.connect(_on_received)
         signals.task_prerun.connect(_skip_if_ended)
@@ -48,7 +51,10 @@ def _on_received(sender: Any, request: Any, **_: object) -> None:
 
 
 def _report_tracer_errors(pool: Any) -> None:
-    """A pool of threads or greenlets calls no callback if a hook or the backend raises. The lease would never end."""
+    """Makes a thread or greenlet pool report errors of Celery's tracer, the wrapper that runs a task.
+
+    If a hook or the result backend raises, such a pool calls no callback. The lease would then never end.
+    """
     if pool.is_green or isinstance(pool, import_module("celery.concurrency.thread").TaskPool):
         on_apply = type(pool).on_apply
         pool.on_apply = lambda trace, *others, **options: on_apply(pool, partial(_trace, trace), *others, **options)
@@ -62,7 +68,7 @@ def _trace(trace: Callable[..., object], *arguments: object, **options: object) 
 
 
 def _info_of(error: Exception) -> Any:
-    """The form in which a pool reports an error."""
+    """Wraps an error in an `ExceptionInfo`, the form in which a pool reports errors."""
     try:
         raise error
     except Exception:
@@ -76,7 +82,10 @@ def _skip_if_ended(task: Any, **_: object) -> None:
 
 
 def _describe_failure(exception: BaseException, einfo: Any = None, **_: object) -> None:
-    """Runs in the pool. Celery pickles `einfo` for the worker, which loses the causes, the stack and some classes."""
+    """Attaches the nack fields for a task's error to `einfo`. Celery calls this in its pool, on `task_failure`.
+
+    It cannot be done later: Celery pickles `einfo` for the main process, which loses causes, stack and some classes.
+    """
     if einfo is not None:
         einfo.ebbmark_failure = error_fields(sys.exc_info()[1] or exception)
 
@@ -114,7 +123,10 @@ class _Attempt:
         self._lease.signal._on_abort(lambda: request.request_dict.update({_HAS_ENDED: True}))
 
     def _execute(self, proceed: Callable[..., object], *arguments: object, **options: object) -> object:
-        """Passes the task to the pool. The worker has taken a slot for it, which only `TaskRevokedError` frees."""
+        """Passes the task to the pool. On an error, settles the message and raises `TaskRevokedError`.
+
+        Celery has already reserved a pool slot for the task, and frees it only after that error.
+        """
         request = self._request
         try:
             _check_fields(request)
@@ -129,7 +141,7 @@ class _Attempt:
             raise self._errors.TaskRevokedError(request.id) from error
 
     def _look_up_revocation(self) -> None:
-        """The task has waited in the worker, and may have been revoked meanwhile."""
+        """Checks again whether the task is revoked, because it may have waited for its `rate_limit`."""
         message = self._request.message
         try:
             message.channel.connection.revocations.apply(message)
@@ -139,7 +151,7 @@ class _Attempt:
     # ── the task ends first ─────────────────────────────────────────────────────────────────────────────────────────
 
     def _on_success(self, proceed: Callable[..., None], outcome: Any, **options: object) -> None:
-        """The pool also calls this for a task that has raised. Celery then calls `on_failure`."""
+        """Handles the pool's report that a task has ended. The task may have raised; Celery then calls `on_failure`."""
         if self._lease.signal.aborted:
             self._discard()
         elif hasattr(outcome, "exception"):
@@ -164,19 +176,20 @@ class _Attempt:
             error = error.exc
         if not isinstance(error, (self._errors.Retry, self._errors.Ignore)):
             task = self._request.task
-            # With these settings, Celery acknowledges a lost task only if it has a result or a retry.
+            # With these settings, Celery acknowledges a task whose process died only if it has a result or a retry.
+            # Such an acknowledgement stands. For all other failures, it becomes a reject.
             recovers = task.reject_on_worker_lost or getattr(task, "retry_on_worker_lost", False)
             has_exited = isinstance(error, (SystemExit, KeyboardInterrupt))
             self._request.message.failure = getattr(einfo, "ebbmark_failure", None) or error_fields(error)
             if not (recovers and (has_exited or isinstance(error, self._errors.WorkerLostError))):
                 self._reject_instead_of_acknowledging()
             if has_exited:
-                # Before 5.7, Celery takes the exit of a task's process for an ordinary failure, and acknowledges it.
+                # Reports a lost worker. Before 5.7, Celery takes the exit for an ordinary failure, and acknowledges.
                 einfo = _info_of(self._errors.WorkerLostError(f"the task ended its process: {error!r}"))
         try:
             proceed(einfo, *arguments, **options)
         except Exception as unhandled:
-            # Celery raises a task's MemoryError again, without settling the task. Its lease would last for ever.
+            # Rejects the task, or its lease would never end. Celery re-raises a MemoryError without settling.
             log.error("failed to handle the failure of task %s: %r", self._request.humaninfo(), unhandled)
             self._request.reject()
 
@@ -187,14 +200,14 @@ class _Attempt:
         proceed(soft, timeout)
 
     def _reject_instead_of_acknowledging(self) -> None:
-        """A rejected task does not run again either. But it is a dead letter, and does not count as done."""
+        """Turns Celery's ack of a failed task into a reject, so that the task becomes a dead letter instead of done."""
         self._request.acknowledge = self._request.reject
 
     # ── the lease ends first ────────────────────────────────────────────────────────────────────────────────────────
 
     def _on_accepted(self, proceed: Callable[..., None], *arguments: object) -> None:
         proceed(*arguments)
-        # A timer has its own thread. The worker's thread may wait for the pool, and the client's thread must not wait.
+        # Stops the task on a timer's thread: Celery's thread may be blocked, and the client's thread must not block.
         self._lease.signal._on_abort(lambda: Timer(_GRACE_SECONDS, self._stop).start())
 
     def _stop(self) -> None:
@@ -211,7 +224,7 @@ class _Attempt:
         else:
             log.warning("stopped task %s: %s", request.humaninfo(), reason)
             if is_last and release_refused is not None:
-                # A released task runs again. Only the server knows whether the release came in time.
+                # A released task runs again. So this stores REVOKED only if the server refuses the release as too late.
                 revoke = partial(request._announce_revoked, "terminated", True, None, False)
                 release_refused.add_done_callback(lambda _: Thread(target=revoke).start())
 

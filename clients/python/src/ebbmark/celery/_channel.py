@@ -39,7 +39,7 @@ if TYPE_CHECKING:
     from ._transport import Transport
 
 _UNLIMITED = 10
-"""Messages that a consumer without a `prefetch_count` gets ahead."""
+"""How many messages a consumer without a `prefetch_count` prefetches."""
 _IDLE_SECONDS = 0.1
 """A consumer of results stops leasing this long after its last wait. `get()` pauses for less between its waits."""
 _MALFORMED = (LookupError, TypeError, ValueError, AttributeError)
@@ -55,7 +55,7 @@ class Channel(virtual.Channel):  # type: ignore[misc]
     Message = Message
     default_priority = 5
     supports_fanout = True
-    """Without this, kombu would drop the messages of a fanout exchange in silence."""
+    """Makes kombu call `_put_fanout`. Otherwise it would silently drop the messages of a fanout exchange."""
 
     def __init__(self, connection: Transport, **arguments: Any) -> None:
         super().__init__(connection, **arguments)
@@ -68,19 +68,19 @@ class Channel(virtual.Channel):  # type: ignore[misc]
 
     @property
     def _core(self) -> Core:
-        """Never cache this: a forked process has a core of its own, and calls of the parent's core would hang."""
+        """The client's `Core`. Never cache it: a forked process has its own, and calls to the parent's would hang."""
         return self._client._use()
 
     def forget_leases(self) -> None:
         self._changing = Lock()
-        """Celery acknowledges on other threads than it receives."""
+        """Guards `_leasing`, `_takers` and `_arriving`. Celery acknowledges and receives on different threads."""
         self._leasing: Leasing | None = None
         self._takers: set[Future[Lease]] = set()
         self._arriving: list[Leased | BaseException] = []
         """Messages of the answer that the client's thread is reading."""
         self._ready: deque[Leased | BaseException] = deque()
         self._held: dict[str, Leased] = {}
-        """Messages that were delivered, by their lease."""
+        """Delivered messages that are not settled yet, by lease id, which is also the delivery tag."""
         self._receiving = Lock()
         self._waiters = 0
         self._ended_waits = 0
@@ -89,7 +89,7 @@ class Channel(virtual.Channel):  # type: ignore[misc]
 
     def prepare_message(self, body: Any, priority: int | None = None, *others: Any, **options: Any) -> Any:
         message: Any = super().prepare_message(body, priority, *others, **options)
-        # For a task without a priority, Celery passes None or 0, depending on its route. Kombu would make both a 5.
+        # Gives a task without a priority 0. Celery passes None or 0, depending on the route; kombu would make both a 5.
         if not priority and "task" in message["headers"]:
             message["properties"]["priority"] = 0
         return message
@@ -115,8 +115,8 @@ class Channel(virtual.Channel):  # type: ignore[misc]
         self.connection.revocations.run_command(self.Message(message, channel=self))
 
     def _queue_bind(self, exchange: str, *_: Any) -> None:
-        """Kombu calls this for each binding."""
-        # Celery's events go to queues that only their monitors know.
+        """Refuses a binding that needs broadcasts. Kombu calls this for each binding."""
+        # Celery's events (`celeryev`) need broadcasts too: only their monitors know the queues that they go to.
         if self.typeof(exchange).type == "fanout" or exchange == "celeryev":
             raise no_broadcasts(exchange)
 
@@ -178,7 +178,7 @@ class Channel(virtual.Channel):  # type: ignore[misc]
         return len(self._active_queues) == 1 and any(map(is_reply_queue, list(self._unacknowledged)))
 
     def _stop_if_idle(self, ended_waits: int) -> None:
-        """Runs on the client's thread."""
+        """Stops leasing results if no caller has waited since this was scheduled. Runs on the client's thread."""
         with self._receiving:
             if not self._waiters and ended_waits == self._ended_waits:
                 if self._arriving:
@@ -186,7 +186,7 @@ class Channel(virtual.Channel):  # type: ignore[misc]
                 self._stop_taking()
 
     def take(self, is_waiting: bool = False) -> None:
-        """Asks for as many messages as the consumers may have now."""
+        """Requests as many messages as the prefetch limit allows now, with one future (a taker) for each."""
         notice_fork()
         with self._changing:
             if self.closed or not self._active_queues or (self._consumes_results and not is_waiting):
@@ -204,14 +204,14 @@ class Channel(virtual.Channel):  # type: ignore[misc]
             self._takers.update(takers)
         for taker in takers:
             taker.add_done_callback(partial(self._took, leasing))
-        # Together, so that one call leases for all of them.
+        # Submits the takers together, so that one lease call serves all of them.
         if takers:
             self._core.engine.submit(lambda: [leasing.take(taker) for taker in takers])
 
     def deliver(self) -> None:
-        """Calls the consumers of the messages that are here, as the users of kombu expect.
+        """Passes all messages that have arrived to their consumers, as users of kombu expect.
 
-        A worker gets only one, because Celery notices SIGTERM only between two of these calls.
+        A Celery worker gets only one message per call, because Celery notices SIGTERM only between calls.
         """
         try:
             for _ in range(1 if is_in_worker() else len(self._ready)):
@@ -239,7 +239,7 @@ class Channel(virtual.Channel):  # type: ignore[misc]
         return bool(self._held)
 
     def _open(self, leased: Leased, no_ack: bool) -> Any:
-        """The message of a task. None: the task has no message, and becomes a dead letter."""
+        """Builds and tracks a task's message. If the task is unreadable, dead-letters it and returns None."""
         task = leased[1].task
         try:
             message = message_of(task, self)
@@ -264,9 +264,9 @@ class Channel(virtual.Channel):  # type: ignore[misc]
             self.handle_error(message, error)
 
     def handle_error(self, message: Any, error: Exception) -> None:
-        """Settles a message that Celery has failed to take. The error would end one worker after another."""
+        """Settles a message on which Celery has raised. Uncaught, the error would end one worker after another."""
         if isinstance(error, self.connection.connection_errors):
-            # Celery would reconnect. Before 5.7, it then forgets its time limits, and which processes are busy.
+            # Does not re-raise: Celery would reconnect, and before 5.7 forget its time limits and its busy processes.
             log.warning("failed to pass a task to Celery, and gave it back: %s", error)
             self._restore(message)
             self.qos.ack(message.delivery_tag)
@@ -295,7 +295,7 @@ class Channel(virtual.Channel):  # type: ignore[misc]
         self._settle(leased, "nack", failure_fields(reason, is_final=True))
 
     def _stop_taking(self) -> None:
-        """The next call takes messages for the consumers that there are then."""
+        """Stops leasing, and releases undelivered messages. The next `take` starts anew with the current queues."""
         notice_fork()
         with self._changing:
             leasing, self._leasing = self._leasing, None
@@ -307,13 +307,13 @@ class Channel(virtual.Channel):  # type: ignore[misc]
         self._give_back()
 
     def _give_back(self) -> None:
-        """Releases what nobody has received."""
+        """Releases the messages that have not been delivered to a consumer."""
         while self._ready:
             if not isinstance(leased := self._ready.popleft(), BaseException):
                 self._settle(leased, "release")
 
     def _took(self, leasing: Leasing, taker: Future[Lease]) -> None:
-        """Runs on the client's thread."""
+        """Queues the lease or the error of a resolved taker for delivery. Runs on the client's thread."""
         with self._changing:
             self._takers.discard(taker)
             if taker.cancelled():
@@ -322,7 +322,7 @@ class Channel(virtual.Channel):  # type: ignore[misc]
             if isinstance(error, (ClientClosedError, ClientDrainingError)):
                 return
             if not self._arriving:
-                # The messages of one answer arrive together.
+                # Defers `_arrive`, so that all messages of one lease call become ready together.
                 self._core.loop.call_soon(self._arrive)
             self._arriving.append((leasing, taker.result()) if error is None else error)
 
@@ -350,7 +350,7 @@ class Channel(virtual.Channel):  # type: ignore[misc]
         self.take()
 
     def basic_reject(self, delivery_tag: str, requeue: bool = False) -> None:
-        """With `requeue`, the message comes back at once, and the attempt counts. Else it is a dead letter."""
+        """Nacks a message. With `requeue`, it returns at once, and the attempt counts. Else it is a dead letter."""
         leased = self._held.pop(delivery_tag, None)
         message: Any = leased and self.qos.get(delivery_tag)
         self.qos.ack(delivery_tag)
@@ -372,7 +372,7 @@ class Channel(virtual.Channel):  # type: ignore[misc]
         answer.add_done_callback(_report)
         leasing, lease = leased
         if kind == "release" and is_reply_queue(lease.task["topic"]):
-            # Celery keeps the last state that it reads. A released PROGRESS must not fall behind the task's SUCCESS.
+            # Releases at top priority, so that an old PROGRESS is not read after SUCCESS. Celery keeps the last state.
             fields = encode_fields(priority=self.max_priority)
         self._core.engine.submit(leasing.settle, lease, kind, fields, answer)
         return answer

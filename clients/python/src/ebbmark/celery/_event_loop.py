@@ -16,7 +16,10 @@ if TYPE_CHECKING:
     from ._transport import Transport
 
 ACK_POLL_SECONDS = 0.02
-"""Celery 5.4 to 5.6 sends the acknowledgements of other threads only between two waits, each of a second or two."""
+"""The longest wait for events while messages are unsettled.
+
+Celery 5.4 to 5.6 sends the acknowledgements of other threads only between waits, which otherwise last a second or two.
+"""
 
 
 class EventLoopReader:
@@ -33,7 +36,7 @@ class EventLoopReader:
 
     def wake(self) -> None:
         """Makes the loop deliver a message. Any thread may call this."""
-        # A full socket is readable already, and a closed one has no reader.
+        # Ignores errors: a full socket wakes the loop anyway, and a closed one has no reader.
         with suppress(OSError):
             self._writer.send(b"\0")
 
@@ -51,7 +54,7 @@ class EventLoopReader:
         self._reader.recv(4096)
         arrived = self._transport.arrived
         try:
-            # The hub ignores `Empty`.
+            # `get_nowait` may raise `Empty`, which kombu's hub ignores.
             arrived.get_nowait().deliver()
         finally:
             if not arrived.empty():

@@ -1,8 +1,8 @@
-"""Chooses the message id of a task. Celery copies the options of a group to all its tasks, which are no duplicates.
+"""Chooses the message id of a task. Celery copies a group's `message_id` to all members, but they are not duplicates.
 
 Celery's `group_index` cannot tell them apart: it restarts in a nested group, and the first task of a chain has none.
-But one call publishes the tasks of a group in a fixed order, so their number in that order can. No field of a message
-names that call, since a caller can repeat the group's id and the tasks' ids. So this module finds it on the stack.
+So this module numbers the members in the fixed order in which one `apply_async` call publishes them. It finds that
+call on the stack. No message field identifies the call, since a caller can reuse the ids of a group and its tasks.
 """
 # kombu has no types.
 # pyright: basic
@@ -17,15 +17,15 @@ from weakref import WeakKeyDictionary
 from kombu.serialization import loads
 
 _numbers: WeakKeyDictionary[object, dict[str, int]] = WeakKeyDictionary()
-"""For each running publish of a group, the numbers of its tasks by their ids. Kombu repeats a task after an error."""
+"""For each group being published, its members' numbers by task id. A publish that kombu retries keeps its number."""
 
 
 def message_id_of(fields: dict[str, Any], channel: Any) -> str | None:
-    """Raises ValueError for a task of a chord that has a message id."""
+    """Returns the message id to publish with, or None. Raises ValueError for a task of a chord that has one."""
     id: str | None = fields["properties"].get("message_id")
     headers = fields["headers"]
     if headers.get("task") == "celery.chord_unlock":
-        # Celery publishes this task before the members. It would poll for ever if only they were refused.
+        # Refuses `chord_unlock` too. Celery publishes it first, and it would poll for ever for the refused members.
         (_, callback, *_), _, _ = _body_of(fields, channel)
         if (inherited := callback["options"].get("message_id")) is not None:
             raise _refusal_in_chord(inherited)
@@ -41,7 +41,7 @@ def message_id_of(fields: dict[str, Any], channel: Any) -> str | None:
 
 
 def _group_publish_with(id: str) -> object | None:
-    """An object that lives as long as the outermost running `group.apply_async` that has this message id."""
+    """Returns an object that identifies the outermost running `group.apply_async` with this message id, or None."""
     canvas = sys.modules.get("celery.canvas")
     if canvas is None:
         return None

@@ -25,7 +25,7 @@ _REPLY_PREFIX = re.compile(r"[0-9a-f]{0,8}\*")
 
 
 class Message(virtual.Message):  # type: ignore[misc]
-    """Remembers why its body cannot be parsed. Celery acknowledges such a message, which would lose it."""
+    """A message that records its decode error. Celery acknowledges such a message; the channel dead-letters it."""
 
     decode_error: Exception | None = None
     is_polled = False
@@ -50,7 +50,7 @@ def check_protocol(message: dict[str, Any], channel: Any) -> None:
 
 
 def payload_of(message: dict[str, Any]) -> Any:
-    """The body is text already. Headers and properties can hold dates and large integers."""
+    """Converts a message to tagged JSON, because headers and properties can hold dates and large integers."""
     return _JSON.pack(message)
 
 
@@ -60,16 +60,16 @@ def timing_of(queue: str, message: dict[str, Any]) -> dict[str, Any]:
     run_at = _parse_eta(eta) if eta else None
     delay = 0.0 if run_at is None else max(0.0, run_at.timestamp() - time.time())
     ttl = _result_ttl(queue, message) if expiration is None else max(1, int(expiration)) / 1000
-    # An expired task must reach a worker, which stores its state and fails its chord.
+    # A Celery task gets no ttl. Even when expired, it must reach a worker, which stores its state and fails its chord.
     if "task" in message["headers"]:
         ttl = None
-    # The server refuses a message that expires before it is due.
+    # Omits a ttl that the server would refuse: one that is too long, or ends before the message is due.
     is_valid = ttl is not None and (delay + 1 if delay else 0) < ttl <= _LONGEST_TTL_SECONDS
     return {"run_at": run_at if delay else None, "ttl": ttl if is_valid else None}
 
 
 def _parse_eta(eta: str) -> datetime:
-    """Celery reads a time without a zone as UTC. Python would read it as local time."""
+    """Parses an ISO time. Without a zone it is UTC, as in Celery; Python would assume local time."""
     # Python 3.10 does not read a Z.
     parsed = datetime.fromisoformat(eta.replace("Z", "+00:00"))
     return parsed if parsed.tzinfo else parsed.replace(tzinfo=timezone.utc)
@@ -99,14 +99,14 @@ def _result_ttl(queue: str, message: dict[str, Any]) -> float | None:
 
 
 def message_of(task: Mapping[str, Any], channel: Any) -> Any:
-    """Raises KeyError or another error if the task has no message that its consumer could read."""
+    """Rebuilds the kombu message in a task. Raises KeyError or another error if the payload is no valid message."""
     fields = _JSON.unpack(task.get("payload"))
     fields["properties"]["delivery_tag"] = task["leaseId"]
     fields["properties"]["delivery_info"]["redelivered"] = task["attempt"] > 1
-    # The message is due. With its time, Celery would wait for its own timer as well, which can take a second.
+    # Removes `eta`, because the message is due. Celery would otherwise set its own timer, which can add a second.
     fields["headers"].pop("eta", None)
     message = channel.Message(fields, channel=channel)
-    # Celery would acknowledge a body that it cannot decompress, and so lose it.
+    # Raises a decompression error now. Celery would acknowledge such a message, and so lose it.
     if message.errors:
         raise message.errors[0][1]
     return message

@@ -12,7 +12,7 @@ from .._engine import wait_for
 from .._errors import QueueError
 
 _WAITING = ("delayed", "ready")
-"""In this order, a purge also finds a task that becomes due meanwhile."""
+"""The states of waiting tasks. A purge takes them in this order, so that it finds a task that becomes due meanwhile."""
 
 
 def count_waiting(core: Core, queue: str) -> int:
@@ -32,7 +32,7 @@ def purge(core: Core, queue: str) -> int:
 
 def _purge_topic(core: Core, topic: Any) -> int:
     name = quote(topic["topic"], safe="")
-    # The count bounds the work, because publishers may go on.
+    # Cancels at most as many tasks as were waiting at the start, because publishers may keep adding more.
     left = waiting = _waiting_in(topic)
     for state in _WAITING:
         for page in _pages(core, f"/v1/topics/{name}/tasks?state={state}&preview=true&limit=100") if left > 0 else ():
@@ -44,7 +44,7 @@ def _purge_topic(core: Core, topic: Any) -> int:
 
 
 async def _cancel(core: Core, paths: list[str]) -> int:
-    """Returns how many tasks it has cancelled. It skips those that a worker has taken meanwhile."""
+    """Cancels tasks, and returns how many. Skips those that a worker has leased or settled meanwhile."""
     answers = await asyncio.gather(*(core.ask("DELETE", path) for path in paths), return_exceptions=True)
     errors = [answer for answer in answers if isinstance(answer, BaseException)]
     for error in errors:

@@ -28,12 +28,12 @@ DEFAULT_TOPIC = "celery.revoked"
 _LONGEST_ID = 512
 _REFUSED_SECONDS = 60
 _KEPT = timedelta(days=365)
-"""As long as a task can wait for its `eta`."""
+"""How long a revocation is kept: as long as a task can wait for its `eta`."""
 
 
 class Revocations:
     def __init__(self, client: Client, topic: str | None) -> None:
-        """Topic: where the revocations are. None turns them off."""
+        """Keeps revocations in `topic`. None turns them off."""
         self._client = client
         self._topic = topic
         self._refused_until = 0.0

@@ -1,6 +1,7 @@
 """Routes Celery's tasks through named exchanges.
 
-The server keeps no bindings, and kombu knows only those of its own connection. It drops a message that matches none.
+The server keeps no bindings, and kombu knows only those of its own connection. Kombu drops a message that matches no
+binding, so this module declares the app's queues before a publish.
 """
 # kombu has no types.
 # pyright: basic
@@ -14,11 +15,11 @@ from kombu.common import maybe_declare
 
 
 def apps_of(channel: Any) -> list[Any]:
-    """The apps that publish to the channel's server. `current_app` would be wrong: Celery sets it for one thread."""
+    """Returns the Celery apps that publish to the channel's server. `current_app` is set for only one thread."""
     state = sys.modules.get("celery._state")
     apps = [app for app in list(state._get_active_apps()) if app.configured] if state else []
     address = channel.connection.client.hostname
-    # A publisher can also pass a connection of its own.
+    # Falls back to all apps, because a publisher can pass a connection that matches no app's settings.
     return [app for app in apps if app.connection_for_write().hostname == address] or apps
 
 

@@ -40,7 +40,7 @@ class Transport(virtual.Transport):  # type: ignore[misc]
     channel_errors = (*virtual.Transport.channel_errors, QueueError)
 
     def __init__(self, client: Any, **arguments: Any) -> None:
-        notice_fork()  # Later, it would reset this transport too.
+        notice_fork()  # Handles a past fork first. Noticed later, it would reset this new transport too.
         super().__init__(client, **arguments)
         self.lease_time: float = client.transport_options.get("lease_time", 30.0)
         # Not `SimpleQueue`: its `get` waits for ever if a signal handler, such as Celery's, outlasts the timeout.
@@ -59,7 +59,7 @@ class Transport(virtual.Transport):  # type: ignore[misc]
         )
         self.revocations = Revocations(self.ebbmark, options.get("revocations", DEFAULT_TOPIC))
         core = self.ebbmark._use()
-        # A running task waits for the server, because an error would fail it. Others retry by Celery's own settings.
+        # Probes the server. Inside a task this retries, as an error would fail the task. Elsewhere, Celery retries.
         probe = core.ask if is_in_task() else core.request
         wait_for(core.engine.start(probe("GET", "/v1/topics?limit=1")))
         return super().establish_connection()
@@ -114,7 +114,7 @@ _transports: WeakSet[Transport] = WeakSet()
 
 
 def _leave_leases_to_parent() -> None:
-    """A forked process keeps kombu's connections, for example under `gunicorn --preload`."""
+    """Makes a forked child forget the leases of its inherited transports, for example under `gunicorn --preload`."""
     for transport in _transports:
         transport.arrived = queue.Queue()
         transport.event_loop = None

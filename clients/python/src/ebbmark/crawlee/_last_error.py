@@ -18,7 +18,7 @@ _VARIABLES = ("error", "session_error")
 
 
 def last_error(request: Request) -> BaseException | str:
-    """Returns a text if no crawler waits with an error for this request."""
+    """Returns the error for which Crawlee gives up this request, or a generic reason if none is found."""
     for frame in _frames():
         is_of_crawler = frame.f_globals.get("__name__", "").startswith("crawlee.crawlers.")
         if is_of_crawler and frame.f_locals.get("request") is request:
@@ -29,7 +29,10 @@ def last_error(request: Request) -> BaseException | str:
 
 
 def _frames() -> Iterator[FrameType]:
-    """The frames of the caller, and of all suspended tasks. Before Python 3.12, Crawlee's `wait_for` adds a task."""
+    """Yields the frames of the caller, and of all suspended asyncio tasks.
+
+    Before Python 3.12, Crawlee's `wait_for` runs the caller in a separate asyncio task, whose stack lacks the crawler.
+    """
     yield from (frame for frame, _ in traceback.walk_stack(inspect.currentframe()))
     for task in asyncio.all_tasks():
         coroutine: object = task.get_coro()

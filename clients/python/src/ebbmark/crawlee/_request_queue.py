@@ -38,13 +38,13 @@ _FRONT = 9
 _LONGEST_KEY = 1500
 _WATCH_SECONDS = 1.0
 _LONGEST_URL = 65_536
-"""Web servers refuse longer ones. Any site could otherwise stop a crawl with a link that the queue refuses."""
+"""Longer URLs are dropped. Web servers refuse them, and a link too large for the queue would stop the crawl."""
 _BACKGROUND_ADD = "request_queue_process_remaining_batches_task"
-"""Crawlee adds the first 1,000 requests of a call at once, and the others in a task with this name."""
+"""Crawlee adds the first 1,000 requests of a call at once, and the rest in an asyncio task with this name."""
 _WORKER = "autoscaled pool worker task"
-"""A crawler fetches, handles and settles each request in one task with this name."""
+"""A crawler fetches, handles and settles each request in one asyncio task with this name."""
 _NOT_REDIRECTED_AWAY = (RequestState.REQUEST_HANDLER, RequestState.DONE, RequestState.ERROR, RequestState.SKIPPED)
-"""Crawlee has no state for a page that it skips after a redirect. `SKIPPED` means that robots.txt forbids the page."""
+"""A handled request in any other state was skipped after a redirect. `SKIPPED` means that robots.txt forbids it."""
 _OWN_USER_DATA = ("__crawlee", "label")
 _JSON = TaggedJson()
 
@@ -52,20 +52,20 @@ _JSON = TaggedJson()
 class _InProgress(NamedTuple):
     lease: Lease
     earlier_adds: set[asyncio.Task[Any]]
-    """Background adds that began before the request was fetched, and so have none of its links."""
+    """The `_BACKGROUND_ADD` asyncio tasks that began before the request was fetched, and so have none of its links."""
 
 
 class EbbmarkRequestQueueClient(RequestQueueClient):
     def __init__(self, frontier: Frontier, subscriber: AsyncSubscriber, name: str | None) -> None:
         self._frontier = frontier
-        self._subscriber = subscriber  # Keeps its leases.
+        self._subscriber = subscriber  # If it were garbage-collected, it would release its prefetched tasks.
         self._leasing = subscriber._use()
         self._name = name
         self._opened_at = datetime.now(timezone.utc)
         self._in_progress: dict[tuple[str, str], _InProgress] = {}
-        """By unique key and URL. Requests for different hosts can have the same unique key."""
+        """The fetched requests, by unique key and URL. Requests for different hosts can have the same unique key."""
         self._fronts: dict[str, int] = {}
-        """The highest priority that waits, by topic, if something was put in front there."""
+        """For each topic with `forefront` requests, the highest priority that may still be waiting."""
         self._background_error: BaseException | None = None
         """Why a background add has failed. Crawlee ignores that error, so later calls raise it."""
 
@@ -74,7 +74,7 @@ class EbbmarkRequestQueueClient(RequestQueueClient):
     async def add_batch_of_requests(
         self, requests: Sequence[Request], *, forefront: bool = False
     ) -> AddRequestsResponse:
-        """Raises the error of a request that the queue cannot keep. Crawlee would drop an "unprocessed" request."""
+        """Adds requests, and raises the first error. Crawlee would drop a request reported as "unprocessed"."""
         for request in requests:
             if len(request.url) > _LONGEST_URL:
                 log.error("dropped %.300s, which has more than %d characters", request.url, _LONGEST_URL)
@@ -123,7 +123,7 @@ class EbbmarkRequestQueueClient(RequestQueueClient):
                 raise
 
     def _next_front(self, host: str) -> int:
-        """Each batch in front goes above the last one, as long as there are priorities."""
+        """Returns the priority for a host's next `forefront` batch: one above the previous batch, up to `_FRONT`."""
         topic = self._frontier.topic_of(host)
         self._fronts[topic] = min(_FRONT, self._fronts.get(topic, _BACK) + 1)
         return self._fronts[topic]
@@ -169,7 +169,7 @@ class EbbmarkRequestQueueClient(RequestQueueClient):
     async def mark_request_as_handled(self, request: Request) -> ProcessedRequest | None:
         entry = self._in_progress.get((request.unique_key, request.url))
         if entry is not None and (adds := _tasks_named(_BACKGROUND_ADD) - entry.earlier_adds):
-            # A crash after the acknowledgement would lose the links that are still on their way.
+            # Waits for the page's links to be stored. A crash after the acknowledgement would otherwise lose them.
             await asyncio.wait(adds)
         if self._background_error is not None:
             raise self._background_error
@@ -191,11 +191,11 @@ class EbbmarkRequestQueueClient(RequestQueueClient):
             return None
         priority = self._next_front(_host_of(request.url)) if forefront else lease.task["priority"]
         try:
-            # Crawlee counts its attempts in the request.
+            # Releases the task with a new payload, because Crawlee keeps its retry count in the request.
             changed = encode_content("payload", _payload_of(request)) + b',"priority":%d,' % priority
             was_held = await self._settle(lease, "release", changed)
         except (QueueError, TypeError, ValueError) as error:
-            # Without that count, the request might come back for ever. So the queue counts.
+            # Nacks instead, so that the queue counts the attempt. Otherwise the request might return for ever.
             log.warning("failed to save what Crawlee knows of %s: %s", request.url, error)
             was_held = await self._settle(lease, "nack", error_fields(error) + encode_fields(delayMs=0))
         return _processed(request, True, False) if was_held else None
@@ -204,7 +204,7 @@ class EbbmarkRequestQueueClient(RequestQueueClient):
         return not await self._run(self._leasing.has_ready(self._most()))
 
     async def is_finished(self) -> bool:
-        """Also false while other crawlers work on requests of this queue: they may find further pages."""
+        """Whether no request is waiting or in progress, in any crawler. Other crawlers may still find further pages."""
         if self._background_error is not None:
             raise self._background_error
         return not self._in_progress and await self._run(self._frontier.is_drained())
@@ -214,7 +214,7 @@ class EbbmarkRequestQueueClient(RequestQueueClient):
         return None if entry is None else entry.lease
 
     def _most(self) -> int:
-        """As many requests ahead as the crawler works on, so that other crawlers have something to do, too."""
+        """Returns how many requests to lease: as many as are in progress, which leaves work for other crawlers."""
         return max(1, len(self._in_progress))
 
     # ── the queue as a whole ────────────────────────────────────────────────────────────────────────────────────────
@@ -236,7 +236,10 @@ class EbbmarkRequestQueueClient(RequestQueueClient):
         )
 
     async def get_request(self, unique_key: str) -> Request | None:
-        """Finds a request with a key of its own only while this process works on it: other keys hold the address."""
+        """Finds a request by its unique key. The URL in a default key tells the host, and so the topic.
+
+        A request with a custom key is found only while this process works on it.
+        """
         for (key, _), entry in list(self._in_progress.items()):
             if key == unique_key:
                 return _request_of(entry.lease.task)
@@ -269,7 +272,7 @@ class EbbmarkRequestQueueClient(RequestQueueClient):
         return await awaited(self._leasing.core.engine.start(coroutine))
 
     async def _settle(self, lease: Lease, kind: str, fields: bytes = b"") -> bool:
-        """Returns whether this process still held the request."""
+        """Settles a request. Returns False if this process has lost its lease."""
         answer: Future[None] = answer_to_come()
         self._leasing.core.engine.submit(self._leasing.settle, lease, kind, fields, answer)
         try:
@@ -281,7 +284,10 @@ class EbbmarkRequestQueueClient(RequestQueueClient):
 
 
 def _failure_of(request: Request) -> BaseException | str | None:
-    """Crawlee also marks a page as handled that it gives up. As a dead letter, the page can be crawled again."""
+    """Returns why a "handled" request has failed, or None if it succeeded.
+
+    Crawlee also marks the pages that it gives up as handled. As dead letters, they can be crawled again.
+    """
     if request.state == RequestState.SKIPPED:
         return "forbidden by robots.txt"
     return last_error(request) if request.state == RequestState.ERROR else None
@@ -300,13 +306,13 @@ def _tasks_named(name: str) -> set[asyncio.Task[Any]]:
 
 
 def _payload_of(request: Request) -> Any:
-    # Crawlee's own serializer fails on a body that is not UTF-8.
+    # Adds the body separately, because Crawlee's serializer fails on a body that is not UTF-8.
     return _JSON.pack({**request.model_dump(exclude={"payload"}), "payload": request.payload})
 
 
 def _request_of(task: Mapping[str, Any]) -> Request:
     fields = _JSON.unpack(task.get("payload"))
-    # Crawlee checks `user_data` only when it builds a request. A handler can assign any value later, such as a date.
+    # Restores `user_data` after validation, which would refuse some values that a handler can assign, such as a date.
     data = fields.get("user_data", {})
     assigned = {key: data.pop(key) for key in list(data) if key not in _OWN_USER_DATA}
     request = Request.model_validate(fields)

@@ -27,7 +27,7 @@ class EbbmarkStorageClient(StorageClient):
         lease_time: Duration = 30.0,
         others: StorageClient | None = None,
     ) -> None:
-        """What all crawlers together do to a site: `delay` and `concurrency`.
+        """Creates the storage client. `delay` and `concurrency` limit all crawlers together, for each site.
 
         url: the server's address. Without one: EBBMARK_URL, or http://127.0.0.1:8080.
         delay: seconds from the end of one request to a site until the next. A site then gets one request at a time.
@@ -44,7 +44,7 @@ class EbbmarkStorageClient(StorageClient):
         self._purges_results = False
         """Whether this program has opened a data set that Crawlee empties at each start."""
         self._purges_values = False
-        """The same for a key-value store."""
+        """Whether this program has opened a key-value store that Crawlee empties at each start."""
 
     def get_storage_client_cache_key(self, configuration: Configuration) -> Hashable:
         return id(self), self._others.get_storage_client_cache_key(configuration)
@@ -94,7 +94,7 @@ class EbbmarkStorageClient(StorageClient):
                 f"each start of a crawler would empty the queue {alias}, but go on with the named queue; "
                 "give it a name too, or replace a ThrottlingRequestManager with EbbmarkStorageClient(delay=0.5)"
             )
-        # `get_storage_client()` would set Crawlee's default client for good.
+        # Reads the private field, because `get_storage_client()` would install Crawlee's default client for good.
         if name is not None and configuration.purge_on_start and service_locator._storage_client is not self:
             log.warning(
                 "a restart will empty the default data set, but go on with the queue %s; to keep the results, "
@@ -112,7 +112,7 @@ class EbbmarkStorageClient(StorageClient):
         return client
 
     def _keep_results(self, configuration: Configuration | None) -> Configuration | None:
-        """A named queue goes on after a restart, so Crawlee must not delete the results of its handled requests."""
+        """Turns off `purge_on_start` once a named queue is open. That queue survives a restart, so results must too."""
         if not self._has_named_queue:
             return configuration
         return (configuration or Configuration.get_global_configuration()).model_copy(update={"purge_on_start": False})

@@ -21,7 +21,7 @@ _ADDING_DEFAULTS = (DefaultHeadersMiddleware, DownloadTimeoutMiddleware, UserAge
 
 def drop_defaults(request: Request, crawler: Crawler) -> None:
     """Removes the values that Scrapy's downloader will add again."""
-    # It differs with each fetch, and would give the link of a repeated page a new message id.
+    # The latency differs with each fetch. In a link's `meta`, it would give the link a new message id each time.
     request.meta.pop("download_latency", None)
     if "retry_times" not in request.meta and "redirect_times" not in request.meta:
         return
@@ -37,7 +37,7 @@ def drop_defaults(request: Request, crawler: Crawler) -> None:
     for name, value in defaults.meta.items():
         if request.meta.get(name) == value:
             del request.meta[name]
-    # Scrapy marks a proxy that comes from the environment. The mark stays if a middleware chooses another one.
+    # Drops a proxy from the environment. Checks its URL too: `_scheme_proxy` stays set if a middleware picks another.
     proxies = [url for one in middlewares if type(one) is HttpProxyMiddleware for _, url in one.proxies.values()]
     if request.meta.get("_scheme_proxy") and request.meta.get("proxy") in proxies:
         for name in ("proxy", "_scheme_proxy", "_auth_proxy"):

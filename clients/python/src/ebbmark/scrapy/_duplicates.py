@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 _CACHED_KEYS = 50_000
 _STARTED = "_ebbmark_started"
-"""Marks a start request that the engine has got. Its retries and redirects copy its `meta`, but are no duplicates."""
+"""Marks a start request that Scrapy has dequeued. Its retries and redirects copy `meta`, but are not start requests."""
 
 
 def is_start(request: Request) -> bool:
@@ -27,7 +27,7 @@ def is_start(request: Request) -> bool:
 
 
 class _Source:
-    """Gives ids to the unfiltered requests of one source: the start of a crawler, or one attempt at a page.
+    """Gives message ids to the `dont_filter` requests of one source: a spider's `start`, or one attempt at a page.
 
     A source that runs again gives the same ids. But its own requests are never duplicates of each other: they may
     differ only in their cookie jars, or not at all.
@@ -36,7 +36,7 @@ class _Source:
     def __init__(self, name: str) -> None:
         self._name = name
         self._counts: Counter[bytes] = Counter()
-        """How often each request has come. An evicted count would begin again at a known message id."""
+        """How often each request has occurred. Never evicted, because a restarted count would repeat a message id."""
 
     def next_id(self, payload: object) -> str:
         key = hashlib.sha256(json.dumps([self._name, payload]).encode()).digest()
@@ -51,15 +51,15 @@ class Duplicates:
         self._latest_keys: OrderedDict[str, None] = OrderedDict()
         self._start = _Source("start")
         self._pages: WeakKeyDictionary[Request, _Source] = WeakKeyDictionary()
-        """The pages in progress."""
+        """For each page in progress, the source of its links' ids."""
         self._links: WeakKeyDictionary[Request, _Source] = WeakKeyDictionary()
-        """The page of each unfiltered link. Without an id, each repeat of a page would start another chain of pages."""
+        """For each `dont_filter` link, its page's source. Without ids, a retried page would queue its links twice."""
 
     def is_known(self, request: Request) -> bool:
-        """Whether this crawler has had the request recently."""
+        """Records a request, and returns whether this crawler has seen it recently."""
         if request.dont_filter:
             return False
-        # Most links are duplicates, and their fingerprints took 7% of a crawl.
+        # Uses the URL as the key of a plain GET. Most links are duplicates, and their fingerprints took 7% of a crawl.
         is_link = request.method == "GET" and not request.body and "verbatim_url" not in request.meta
         key = request.url.partition("#")[0] if is_link and self._has_plain_fingerprints else self._fingerprint(request)
         is_known = key in self._latest_keys

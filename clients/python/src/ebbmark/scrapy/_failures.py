@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from scrapy.crawler import Crawler
 
 FINAL = (304, 404, 410)
-"""After another status, such as 403 for a lost session or a ban, the page may still have content to fetch."""
+"""Statuses that count as a page's real answer. After others, such as 403 for a ban, it may still have content."""
 _FAILURES = ("max redirections reached", "Forbidden by robots.txt")
 
 
@@ -44,12 +44,12 @@ class Failures:
         return self._requests.get(response)
 
     def fail_page(self, response: object, error: object) -> None:
-        """Reports that an item is not stored. Ignores an item without a response, such as one from `start`."""
+        """Fails the page of an item that was not stored. Ignores an item without a response, as from `start`."""
         if response in self._requests:
             self._on_failed(self._requests[response], error)
 
     def _on_downloaded(self, result: Any, request: Request, *others: object) -> Any:
-        """Runs after Scrapy's last retry, and before the spider's callback or errback."""
+        """Fails a page whose download failed. Runs after Scrapy's last retry, and before the callback or errback."""
         self._requests[result] = request
         if isinstance(result, Response):
             if result.status in self._retried:
@@ -62,7 +62,10 @@ class Failures:
         return self._enqueue_scrape(result, request, *others).addBoth(self._on_scraped, result)
 
     async def _on_item(self, item: object, *, response: object) -> None:
-        """Scrapy neither logs nor signals an error that is no `Exception`, such as `CancelledError`."""
+        """Runs the item pipelines, and records an error such as `CancelledError`.
+
+        Scrapy neither logs nor signals an error that is not an `Exception`.
+        """
         try:
             await self._process_item(item, response=response)
         except BaseException as error:
@@ -71,7 +74,10 @@ class Failures:
             raise
 
     def _on_scraped(self, outcome: object, response: object) -> object:
-        """A forced stop cancels pipelines too. But its pages never get here, so they come back in the next run."""
+        """Fails a page whose pipeline was interrupted.
+
+        A forced stop also cancels pipelines, but its pages never get here. So they return in the next run.
+        """
         if response in self._interrupted:
             self.fail_page(response, self._interrupted[response])
         return outcome
@@ -81,7 +87,7 @@ class Failures:
         return bool(domains and not url_is_from_any_domain(request.url, filter(None, domains)))
 
     def _on_call_spider(self, result: Any, request: Request, *others: object) -> Any:
-        """Gets an HttpError in place of a response whose status the callback does not handle."""
+        """Fails a page whose status the callback does not handle (an HttpError), unless `_is_final` accepts it."""
         error = getattr(result, "value", None)
         if isinstance(error, HttpError) and not _is_final(error.response):
             self._on_failed(request, f"status {error.response.status}")
@@ -97,7 +103,9 @@ class Failures:
 
 
 def _is_on_purpose(error: BaseException) -> bool:
-    """Scrapy also raises IgnoreRequest for failures: too many redirects, and a compressed body that is too big.
+    """Whether a download was skipped or stopped on purpose.
+
+    Scrapy also raises IgnoreRequest for failures: too many redirects, and a compressed body that is too big.
 
     A page that robots.txt forbids counts as failed too, because that file may stem from an outage.
     """
@@ -107,5 +115,5 @@ def _is_on_purpose(error: BaseException) -> bool:
 
 
 def _is_final(response: Response) -> bool:
-    """Whether a status that the spider does not handle is a real answer. A redirect without a target is none."""
+    """Whether a status that the spider does not handle is a real answer. A redirect without a target is not."""
     return response.status in FINAL or (response.status < 400 and bool(response.headers.get("Location")))

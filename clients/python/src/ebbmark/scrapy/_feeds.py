@@ -70,11 +70,12 @@ class Feeds:
                 _continue_later_files(exporter)
 
     def export(self, item: object) -> None:
-        """Passes an item to the operating system. Raises OSError, or another error if a format cannot hold the item."""
+        """Writes an item to all feeds, and flushes them. Raises OSError, or another error if a format refuses it."""
         for exporter in self._exporters:
             if len(exporter.slots) < len(exporter.feeds):  # pyright: ignore[reportUnknownMemberType, reportUnknownArgumentType]
                 raise OSError("Scrapy could not open the feed; its log above says why")
-            # The item that fills a batch replaces its slot. Before 2.18, Scrapy closes that file only at the end.
+            # Copies the slots (Scrapy's open feed files) first: the item that fills a batch replaces its slot.
+            # The old file still needs a flush, because before 2.18, Scrapy closes it only at the end.
             slots = list(exporter.slots)
             exporter.item_scraped(item, self._spider)
             for slot in slots:
@@ -83,7 +84,7 @@ class Feeds:
                 self._warn_of_dropped_fields(slot, item)
 
     def _warn_of_dropped_fields(self, slot: Any, item: object) -> None:
-        """Scrapy warns only if it has chosen the columns itself."""
+        """Warns of fields without a column in a resumed CSV file. Scrapy warns only if it chose the columns itself."""
         columns = slot.feed_options["fields"]
         if not isinstance(columns, _Header) or not slot.filter.accepts(item):
             return
@@ -95,12 +96,12 @@ class Feeds:
 
 
 def _fill(parameters: dict[str, Any], match: re.Match[str]) -> str:
-    # A spider can still set an attribute when it opens.
+    # Leaves an unknown parameter as it is, because the spider can still set that attribute when it opens.
     return match[0] % parameters if match[1] in parameters else match[0]
 
 
 def _check_upload(template: str, options: dict[str, Any]) -> None:
-    """An upload replaces its file, even if the run has no items. Only FTP can append."""
+    """Raises ValueError if an upload would replace an earlier run's file, as even an empty run's upload does."""
     scheme = urlparse(template).scheme
     replaces = scheme in ("s3", "gs") or (scheme in ("ftp", "ftps") and options.get("overwrite", True))
     if replaces and not _TIME.search(template) and not options["uri_params"]:
@@ -118,7 +119,7 @@ def _path_of(uri: str) -> Path | None:
 
 def _survives_crash(uri: str, options: dict[str, Any]) -> bool:
     is_stream = (_path_of(uri) is not None or urlparse(uri).scheme == "stdout") and "postprocessing" not in options
-    # The files of batches share their options, so a single one cannot go without a header.
+    # Batched CSV cannot be resumed: its files share their options, so the header cannot be turned off for just one.
     is_table = options["format"] == "csv" and not options["batch_item_count"]
     return is_stream and (is_table or options["format"] in _JSON_LINES)
 
@@ -136,7 +137,7 @@ def _continue_later_files(exporter: Any) -> None:
                 try:
                     _continue_file(slot.uri, slot.feed_options, exporter)
                 except ValueError as error:
-                    raise OSError(str(error)) from None  # This stops the crawler, and not only the page.
+                    raise OSError(str(error)) from None  # An OSError stops the crawler, not only the page.
             start()
 
         slot.start_exporting = check_and_start
@@ -172,7 +173,10 @@ def _continue_file(uri: str, options: dict[str, Any], exporter: FeedExporter) ->
 
 
 def _continue_table(path: Path, options: dict[str, Any], is_stock: bool) -> None:
-    """Scrapy would append a second header, and order the columns as the next item has them."""
+    """Prepares a CSV file for appending: drops a torn row, reuses the file's columns, and turns off the header.
+
+    Scrapy would append a second header, and order the columns as the next item has them.
+    """
     arguments: dict[str, Any] = options["item_export_kwargs"]
     dialect = {name: value for name, value in arguments.items() if name == "dialect" or hasattr(csv.excel, name)}
     encoding = options["encoding"] or "utf-8"
@@ -197,7 +201,7 @@ def _continue_table(path: Path, options: dict[str, Any], is_stock: bool) -> None
 
 
 def _check_header(path: Path, header: list[str], fields: Mapping[str, str] | Iterable[str]) -> None:
-    """Compares only the words, because an exporter of its own can have any delimiter."""
+    """Raises ValueError if the header does not match the fields. Ignores delimiters: exporters can choose any."""
     titles = list(cast("Iterable[str]", fields.values()) if isinstance(fields, Mapping) else fields)
     found, wanted = (re.findall(r"\w+", " ".join(names).lower()) for names in (header, titles))
     if found != wanted:
@@ -213,7 +217,7 @@ def _ends_with_line_end(path: Path) -> bool:
 
 
 def _drop_torn_row(path: Path) -> None:
-    """Like `_drop_torn_line`. A row ends at the first line end outside of quotes."""
+    """Truncates a CSV row that a crash left half-written. A row ends at the first line end outside of quotes."""
     with path.open("r+b") as file:
         size = end = quotes = 0
         line = b""
@@ -223,7 +227,7 @@ def _drop_torn_row(path: Path) -> None:
             if quotes % 2 == 0 and line.endswith(b"\n"):
                 end = size
         if end < size and line.endswith(b"\n"):
-            # A stray quote looks the same, and the rows after it must not be deleted.
+            # This may be a torn quoted field, or a stray quote with valid rows after it. So it deletes nothing.
             raise ValueError(
                 f"{path} ends inside a quoted field; name another file with -o, "
                 f"or drop its last row if a crash has torn it: truncate -s {end} {path}"
@@ -232,7 +236,7 @@ def _drop_torn_row(path: Path) -> None:
 
 
 def _drop_torn_line(path: Path) -> None:
-    """A crash can leave half an item, which would spoil the next line. Its page was not acknowledged."""
+    """Truncates a JSON line that a crash left half-written. Its page was not acknowledged, so the item comes again."""
     with path.open("r+b") as file:
         with mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as content:
             end = content.rfind(b"\n") + 1

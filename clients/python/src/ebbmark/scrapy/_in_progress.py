@@ -1,4 +1,4 @@
-"""Keeps Scrapy's set of requests in progress true. The scheduler acknowledges a page when it leaves that set."""
+"""Keeps Scrapy's set of requests in progress accurate. The scheduler acknowledges a page when it leaves that set."""
 
 from __future__ import annotations
 

@@ -30,8 +30,8 @@ _MOST_DONE = 64
 class Prefetcher:
     """Leases requests ahead for a crawler that must never wait, and settles those that the crawler has done.
 
-    A request is settled once all that the crawler added before is on disk. So the links of a page are not lost with the
-    crawler.
+    A request is settled only when the server has stored all requests that the crawler added before finishing it.
+    So a crash cannot lose the links of an acknowledged page.
     """
 
     def __init__(
@@ -42,9 +42,10 @@ class Prefetcher:
         wake: Callable[[], None],
         submit: Callable[..., None],
     ) -> None:
-        """Wake: called on the engine's thread when the crawler may have something to do.
+        """Prefetches up to `ahead` requests.
 
-        submit: passes a call to the engine's thread, as `Engine.submit` does.
+        wake: called on the client's thread when the crawler may have something to do.
+        submit: passes a call to the client's thread, as `Engine.submit` does.
         """
         self.is_drained = False
         """Whether the server has no requests left."""
@@ -53,29 +54,29 @@ class Prefetcher:
         self.failure: BaseException | None = None
         """Why the crawler has to stop. Requests that it finishes from then on fail, so that they come back."""
         self.duplicates = 0
-        """Requests that the server knew already."""
+        """How many added requests the server already had."""
         self._frontier = frontier
         self._core = frontier.core
-        self._subscriber = subscriber  # Keeps its leases.
+        self._subscriber = subscriber  # If it were garbage-collected, it would release its prefetched tasks.
         self._leasing: Leasing = subscriber._use()
         self._ahead = ahead
         self._wake = wake
         self._submit = submit
         self._arrived: deque[Lease] = deque()
         self._turns: dict[str, deque[Lease]] = {}
-        """What has arrived, by topic. The crawler's thread alone uses this."""
+        """The leased requests that wait for the crawler, by topic. Only the crawler's thread uses this."""
         self._takers: set[Future[Lease]] = set()
         self._wanted = 0
-        """Requests that the crawler has room for, and that have no taker yet."""
+        """How many requests the crawler has room for, beyond those that a future in `_takers` already awaits."""
         self._is_taking = False
         self._offered = 0
-        """Requests that the crawler has added."""
+        """How many requests the crawler has added."""
         self._added = 0
-        """Those of them that have reached the engine's thread."""
+        """How many of the added requests have reached the client's thread."""
         self._adding: dict[int, Future[wire.Enqueued]] = {}
         """Publishes on their way, by their number, the oldest first."""
         self._done: deque[tuple[int, Lease]] = deque()
-        """What the crawler has done, and how many requests it had added by then."""
+        """Finished requests that wait for their settlement, each with the value of `_added` when it finished."""
         self._is_watching = False
         self._changes = 0
 
@@ -87,16 +88,16 @@ class Prefetcher:
         return self._added == self._offered and self.is_drained
 
     def add(self, answer: Future[wire.Enqueued], refused: Callable[[BaseException], None]) -> None:
-        """Takes note of a request that `Frontier.add` publishes.
+        """Tracks a publish of `Frontier.add`, so that pages finished later are settled only after its answer.
 
-        refused: gets the error, on the engine's thread, if the server does not take the request. It can set `failure`
+        refused: gets the error, on the client's thread, if the server does not take the request. It can set `failure`
         before the page with this link is acknowledged.
         """
         self._offered += 1
         self._submit(self._add, answer, refused)
 
     def take(self) -> Lease | None:
-        """A request to work on, if one has arrived. The hosts take turns."""
+        """Returns a leased request, or None if none has arrived. The hosts take turns."""
         if not self._is_taking:
             self._is_taking = True
             self._submit(self._take, self._ahead)
@@ -117,7 +118,7 @@ class Prefetcher:
         self._submit(self._finish, lease)
 
     def give_up(self, lease: Lease, reason: object) -> None:
-        """No further attempt would help: the request goes to the dead letters."""
+        """Sends a request to the dead letters, without further attempts."""
         fields = failure_fields(reason, is_final=True)
         self._submit(self._leasing.settle, lease, "nack", fields, _to_report())
 
@@ -127,10 +128,10 @@ class Prefetcher:
             self._is_watching = True
             self._submit(lambda: self._core.engine.start(self._watch()))
 
-    # ── on the engine's thread ──────────────────────────────────────────────────────────────────────────────────────
+    # ── on the client's thread ──────────────────────────────────────────────────────────────────────────────────────
 
     async def end(self) -> None:
-        """Settles what is done, and gives back the rest."""
+        """Settles the finished requests, releases the others, and drains the client."""
         self._wanted = 0
         for taker in list(self._takers):
             taker.cancel()
@@ -202,7 +203,7 @@ class Prefetcher:
                 is_drained = await self._frontier.is_drained(_WAIT_SECONDS)
                 if is_drained and is_quiet and changes == self._changes:
                     break
-                # Most crawls end with an answer to an old question. The prefetcher then asks again at once.
+                # Skips the pause if the answer was "drained" but stale, as happens at the end of most crawls.
                 if not is_drained or self._adding:
                     await asyncio.sleep(_PAUSE_SECONDS)
             self.is_drained = True

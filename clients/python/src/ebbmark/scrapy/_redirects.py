@@ -32,16 +32,19 @@ class TemporaryRedirects:
         self._example = ""
 
     def on_response(self, response: Response, request: Request) -> None:
-        """Receives the signal `response_downloaded`, which comes before any middleware."""
+        """Records an error status. Receives the signal `response_downloaded`, which comes before any middleware."""
         if response.status >= 400 and response.status not in FINAL:
             self._errors[request] = response.status
 
     def on_request(self, request: Request) -> None:
-        """Receives the signal `request_scheduled`, which comes before any filter."""
+        """Counts a temporary redirect, or fails an error page that redirects by a meta refresh.
+
+        Receives the signal `request_scheduled`, which comes before any filter.
+        """
         reasons, sources = request.meta.get("redirect_reasons"), request.meta.get("redirect_urls")
         if not (reasons and sources and reasons[-1] in _TEMPORARY):
             return
-        # A retry copies the `meta` of a redirected page, and so do some spiders for its links.
+        # Requires the redirecting page to be in progress. Retries and some links only copy a redirect's `meta`.
         pages = [page for page in self._in_progress if page.url == sources[-1]]
         failed = next((page for page in pages if page in self._errors), None)
         if failed is not None and reasons[-1] == _REFRESH:

@@ -18,19 +18,19 @@ from .._tagged_json import TaggedJson
 _PLAIN = Request("data:,")
 _PLAIN_FIELDS = frozenset(dir(_PLAIN))
 _LONGEST_LINK_TEXT = 10_000
-"""`CrawlSpider` puts the text of a link into `meta`. After an `<a>` without an end, that is the rest of the page."""
+"""Longer `link_text` in `meta` is cut. After an unclosed `<a>`, `CrawlSpider` puts the rest of the page there."""
 
 
 class RequestCodec(TaggedJson):
-    """Adds the classes that Scrapy takes as items, enums and named tuples. It never imports a module for a payload."""
+    """Extends tagged JSON with item classes, enums and named tuples. It never imports a module that a payload names."""
 
     def __init__(self, spider: Spider) -> None:
         self._spider = spider
         self._names: dict[object, str] = {}
-        """The names of callbacks. Scrapy would look through all methods of the spider each time."""
+        """Caches the names of callbacks. Scrapy would search all methods of the spider each time."""
 
     def write(self, request: Request) -> Any:
-        """Raises TypeError for a value that is not supported, and ValueError for a callback that is no method."""
+        """Encodes a request. Raises TypeError for an unsupported value, ValueError for a non-method callback."""
         values: dict[str, Any] = {}
         for name in Request.attributes:
             value = getattr(request, name)
@@ -45,20 +45,20 @@ class RequestCodec(TaggedJson):
             values["headers"] = dict(request.headers)
         if type(request) is not Request:
             values["_class"] = _path_of(type(request))
-        # A subclass or the spider can add fields. Few subclasses list theirs in `attributes`.
+        # Saves the fields that a subclass or the spider has added. Few subclasses list theirs in `attributes`.
         if own := {name: field for name, field in _fields_of(request).items() if name not in _PLAIN_FIELDS}:
             values["_fields"] = own
         return self.pack(values)
 
     def read(self, payload: Any) -> Request:
-        """Raises ValueError or another error if the spider has no such callback, or the payload is no request."""
+        """Decodes a request. Raises ValueError or another error for an unknown callback or a malformed payload."""
         values = self.unpack(payload)
         kind = _class_at(values.pop("_class")) if "_class" in values else Request
         if not issubclass(kind, Request):
             raise ValueError(f"{kind} is no request")
         request = request_from_dict(values, spider=self._spider)
         if kind is not Request:
-            # The subclass's constructor would change its arguments a second time, and reset its own fields.
+            # Bypasses the subclass's constructor, which would convert its arguments again, and reset its own fields.
             plain, request = request, kind.__new__(kind)
             Request.__init__(request, **{name: getattr(plain, name) for name in Request.attributes})
         _set_fields(request, values.get("_fields", {}))
@@ -88,7 +88,7 @@ class RequestCodec(TaggedJson):
             return kind(state)
         if not _is_model(kind) and not _is_item(kind):
             raise ValueError(f"{path} is no item class")
-        # A constructor, a setter or a hook such as `model_post_init` would reset or convert the fields a second time.
+        # Bypasses constructors, setters and hooks such as `model_post_init`, which would reset or convert fields again.
         value: Any = object.__new__(kind)  # pyright: ignore[reportUnknownVariableType]
         if _is_model(kind):
             value.__setstate__(state)

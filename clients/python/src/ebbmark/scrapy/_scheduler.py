@@ -44,7 +44,7 @@ if TYPE_CHECKING:
     from .._leasing import Lease
 
 _PRIORITIES = (-99, -9, -2, -1, 0, 1, 2, 10, 100)
-"""The lowest priority of Scrapy for each of Ebbmark's from 1 to 9."""
+"""For each Ebbmark priority from 1 to 9, the lowest Scrapy priority that maps to it."""
 _END_SECONDS = 60.0
 _AHEAD_WITHOUT_LIMIT = 16
 """Requests that are leased ahead if `CONCURRENT_REQUESTS` is 0, which means no limit."""
@@ -62,7 +62,7 @@ class Scheduler(BaseScheduler):
         self._has_worked = False
         self._has_skipped_start = False
         self._is_waiting = False
-        """Whether the engine wants to be woken."""
+        """Whether Scrapy's engine has found no request, and must be woken when one arrives."""
 
     @classmethod
     def from_crawler(cls, crawler: Crawler) -> Self:
@@ -77,7 +77,7 @@ class Scheduler(BaseScheduler):
         settings = self.crawler.settings
         self._slot: Any = getattr(self.crawler.engine, "_slot", None)
         if not hasattr(self._slot, "inprogress") or not hasattr(self._slot, "nextcall"):
-            # Scrapy has no public way to tell that a request is done.
+            # The scheduler needs these internals, because Scrapy has no public way to tell that a request is done.
             raise RuntimeError("ebbmark.scrapy.Scheduler does not know this release of Scrapy; use 2.14 to 2.19")
         count_downloads(self._slot)
         self._soon = _caller()
@@ -123,7 +123,7 @@ class Scheduler(BaseScheduler):
         return self._deferred(self._end())
 
     async def _begin(self) -> None:
-        """Fails now if the server refuses this crawler, and not with the first request."""
+        """Sets the hosts' limits, and prepares the feeds. So a refusal by the server fails the start of the crawler."""
         settings = self.crawler.settings
         delay = settings.getfloat("DOWNLOAD_DELAY")
         most = settings.getint("CONCURRENT_REQUESTS_PER_DOMAIN")
@@ -157,7 +157,7 @@ class Scheduler(BaseScheduler):
                 return False
             self._duplicates.check_url(request)
         except ValueError as error:
-            # No crawler could fetch it, and any site can link to it. Scrapy's own scheduler goes on, too.
+            # Drops the request and goes on, as Scrapy's own scheduler does. Any site can have an invalid link.
             log.error("dropped %.300s, whose URL is invalid: %s", request, error)
             self._count("scheduler/invalid_urls/ebbmark")
             return False
@@ -185,7 +185,7 @@ class Scheduler(BaseScheduler):
         self._finish_requests()
         if self._prefetcher.failure:
             return None
-        # The engine has to be woken by what arrives from here on.
+        # Sets the flag before `take`, so that a request that arrives in between still wakes Scrapy's engine.
         self._is_waiting = True
         while lease := self._prefetcher.take():
             try:
@@ -204,12 +204,12 @@ class Scheduler(BaseScheduler):
             self._working[request] = lease
             return request
         if self._prefetcher.error is not None:
-            # Scrapy would only log an exception, and call again for ever.
+            # Stops the spider instead of raising. Scrapy would only log an exception, and call again for ever.
             self._stop("lease_refused", "failed to lease requests", self._prefetcher.error)
         return None
 
     def has_pending_requests(self) -> bool:
-        """Also true while other crawlers work on this crawl: they may find further pages."""
+        """Whether a request is waiting or in progress, in any crawler. Other crawlers may still find further pages."""
         self._finish_requests()
         if self._working or self._prefetcher.failure:
             return True
@@ -220,12 +220,15 @@ class Scheduler(BaseScheduler):
     # ── results of pages ────────────────────────────────────────────────────────────────────────────────────────────
 
     def _finish_requests(self) -> None:
-        """A request leaves `inprogress` when the engine has all its links, and the pipelines have stored its items."""
+        """Passes the requests that have left Scrapy's `inprogress` set to the prefetcher, which settles them.
+
+        A request leaves that set when Scrapy has scheduled all its links, and the pipelines have stored its items.
+        """
         for request in [request for request in self._working if request not in self._slot.inprogress]:
             self._prefetcher.done(self._working.pop(request))
 
     async def _on_output(self, output: object, response: object) -> None:
-        """Gets each item and request of a callback. No signal tells from which page a request comes."""
+        """Records from which page a callback's request comes, because no signal tells that. Passes all output on."""
         if isinstance(output, Request):
             self._duplicates.mark_link(output, self._failures.request_of(response))
         await self._process_output(output, response)
@@ -255,7 +258,7 @@ class Scheduler(BaseScheduler):
     def _stop(self, reason: str, message: str, error: BaseException) -> None:
         """Closes the spider. The pages in progress come back, because any of them may lack a link or an item.
 
-        Both threads call this.
+        Scrapy's thread and the client's thread both call this.
         """
         if not self._prefetcher.failure:
             self._prefetcher.failure = error
@@ -269,7 +272,7 @@ class Scheduler(BaseScheduler):
     def _submit(self, function: Callable[..., object], *arguments: object) -> None:
         """Passes a call to the client's thread, and wakes that thread once for each turn of Scrapy's event loop.
 
-        That halves the calls to the server. Longer waits save more calls, but leave Scrapy without requests.
+        Waking less often halves the calls to the server. Longer waits would save more, but leave Scrapy idle.
         """
         self._frontier.core.engine.post(function, *arguments)
         if not self._is_gathering:
@@ -281,7 +284,7 @@ class Scheduler(BaseScheduler):
         self._frontier.core.engine.wake()
 
     def _on_start_added(self, request: Request, answer: Future[wire.Enqueued]) -> None:
-        """Runs on the client's thread."""
+        """If a start request was a duplicate, wakes Scrapy and may warn once. Runs on the client's thread."""
         if answer.exception() is not None or not answer.result().get("deduplicated"):
             return
         self._wake()  # `start` may wait for the signal `scheduler_empty`.
@@ -295,13 +298,13 @@ class Scheduler(BaseScheduler):
             )
 
     def _wake(self) -> None:
-        """Runs on the client's thread."""
+        """Wakes Scrapy's engine if it waits for a request. Runs on the client's thread."""
         if self._is_waiting:
             self._is_waiting = False
             self._soon(self._slot.nextcall.schedule)
 
     def _deferred(self, coroutine: Any) -> Deferred[None]:
-        """What Scrapy can wait for, with each of its event loops."""
+        """Runs a coroutine on the client's thread. Returns a Deferred that works with each of Scrapy's event loops."""
         deferred: Deferred[None] = Deferred()
 
         def fire(done: Future[None]) -> None:
@@ -313,7 +316,7 @@ class Scheduler(BaseScheduler):
 
 
 def _caller() -> Callable[..., object]:
-    """What calls a function on the thread of Scrapy's event loop."""
+    """Returns a thread-safe function that schedules a call on Scrapy's event loop."""
     if is_asyncio_available():
         return asyncio.get_event_loop().call_soon_threadsafe
     from twisted.internet import reactor

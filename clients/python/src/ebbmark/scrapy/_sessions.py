@@ -46,7 +46,7 @@ class Sessions:
         if request.meta.get("dont_merge_cookies"):
             return False
         for middleware in self._middlewares:
-            # The length of a jar would count the cookies of all hosts.
+            # Probes with a request for this URL, because the jar's length would count the cookies of all hosts.
             if (jar := middleware.jars.get(request.meta.get("cookiejar"))) is not None:
                 probe = Request(request.url)
                 jar.add_cookie_header(probe)

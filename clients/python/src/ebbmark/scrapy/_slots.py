@@ -1,7 +1,7 @@
 """A download slot is Scrapy's name for the requests that share a pace. Each slot is a topic.
 
-Scrapy writes the host of a request into its `meta`, and a redirect to another host inherits it. In that topic, the
-request would escape the pace and the message ids of its own host.
+Scrapy writes a request's host into `meta` as its slot, and a redirect to another host inherits that slot. This
+module resets it. In the wrong topic, the request would escape the rate limit and deduplication of its own host.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ _DEFAULT_SLOT = "_ebbmark_default_slot"
 
 
 def mark_default_slot(request: Request) -> None:
-    """Call this before the download. It records that the slot will be Scrapy's choice, and not the spider's."""
+    """Records that Scrapy, and not the spider, will choose the request's slot. Call this before the download."""
     if request.meta.get(_SLOT) is None:
         request.meta[_DEFAULT_SLOT] = urlparse_cached(request).hostname
 
