@@ -788,6 +788,24 @@ def test_a_consumer_without_a_prefetch_count_leases_ten_messages_ahead(server: S
             connection.drain_events(timeout=PATIENCE)
 
 
+def test_a_message_that_is_cancelled_after_its_prefetch_is_not_delivered(server: Server, topic: str) -> None:
+    with connect(server) as connection:
+        channel = connection.channel()
+        channel.basic_qos(0, 1, False)
+        received: list[Any] = []
+        channel.basic_consume(topic, False, received.append, "tag")
+        with suppress(TimeoutError):
+            connection.drain_events(timeout=0)
+        for payload in ("cancelled", "kept"):
+            connection.Producer(channel).publish(payload, routing_key=topic)
+        _, lease = eventually(lambda: channel._ready)[0]
+        server.call("DELETE", f"/v1/topics/{topic.replace('/', '%2F')}/tasks/{lease.task['id']}")
+        assert lease.signal.wait(PATIENCE)
+        while not received:
+            connection.drain_events(timeout=PATIENCE)
+        assert [message.payload for message in received] == ["kept"]
+
+
 def test_the_size_of_more_than_a_thousand_queues(server: Server, topic: str) -> None:
     def fill(number: int) -> None:
         server.call("POST", f"/v1/topics/{topic.replace('/', '%2F')}%2Fq{number}/tasks", {"tasks": [{"payload": 1}]})

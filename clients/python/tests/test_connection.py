@@ -40,6 +40,13 @@ def test_every_cut_of_an_answer_is_read_alike() -> None:
         assert (answers[-1] or read_answer(received, has_ended=True)) == expected
 
 
+def test_a_hostile_answer_causes_no_endless_loop_and_no_deep_recursion() -> None:
+    with pytest.raises(ValueError, match="negative size"):
+        read_answer(bytearray(b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n-6\r\n"), has_ended=False)
+    interim = b"HTTP/1.1 100 Continue\r\n\r\n" * 5_000
+    assert read_answer(bytearray(interim + b"HTTP/1.1 204 No Content\r\n\r\n"), False) == Answer(204, b"", True)
+
+
 def test_addresses() -> None:
     address = parse_address("https://ada:p%40ss@queue.example.org/base/")
     assert (str(address), address.port, address.login) == ("https://queue.example.org/base", 443, "ada:p@ss")

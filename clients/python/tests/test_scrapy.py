@@ -264,6 +264,18 @@ def test_a_crawler_stops_leasing_while_its_links_are_not_stored(client: Client, 
     eventually(feed.take)
 
 
+def test_a_request_that_is_cancelled_after_its_prefetch_is_skipped(client: Client, server: Server, topic: str) -> None:
+    frontier = Frontier(client, topic)
+    feed = Prefetcher(frontier, client.subscriber(f"{topic}/*"), 2, lambda: None, frontier.core.engine.submit)
+    assert feed.take() is None
+    path = f"{frontier.path_of('a')}/tasks"
+    server.call("POST", path, {"tasks": [{"payload": "cancelled"}, {"payload": "kept"}]})
+    eventually(lambda: len(feed._arrived) == 2)
+    server.call("DELETE", f"{path}/{feed._arrived[0].task['id']}")
+    assert feed._arrived[0].signal.wait(PATIENCE)
+    assert eventually(feed.take).task["payload"] == "kept"
+
+
 def test_a_crawl_ends_without_a_pause(
     client: Client, server: Server, topic: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -28,16 +28,14 @@ def read_answer(data: bytearray, has_ended: bool, has_body: bool = True) -> Answ
 
     has_body: false for CONNECT, whose answer ends with its head, whatever its headers say (RFC 9110, 9.3.6).
     """
-    end = data.find(b"\r\n\r\n")
+    while (end := data.find(b"\r\n\r\n")) >= 0 and int(data[9:12]) < 200:
+        del data[: end + 4]  # Skips an interim answer, such as 100 Continue.
     if end < 0:
         if len(data) > _HEAD_BYTES or (data and not data.startswith(b"HTTP/"[: len(data)])):
             raise ValueError("does not speak HTTP")
         return None
     head = bytes(data[:end]).lower()
     status = int(head[9:12])
-    if status < 200:
-        del data[: end + 4]
-        return read_answer(data, has_ended, has_body)
     start = end + 4
     keeps = head.startswith(b"http/1.1") and _CLOSE.search(head) is None
     is_proxied = _PROXY.search(head) is not None
@@ -56,6 +54,8 @@ def _read_chunks(data: bytearray, at: int) -> bytes | None:
     chunks: list[bytes] = []
     while (line := data.find(b"\r\n", at)) >= 0:
         size = int(bytes(data[at:line]).split(b";")[0], 16)
+        if size < 0:
+            raise ValueError("sent a chunk with a negative size")
         at = line + 2
         if size == 0:
             # Trailers may follow, up to an empty line.

@@ -229,7 +229,9 @@ class Channel(virtual.Channel):  # type: ignore[misc]
             raise leased
         topic = leased[1].task["topic"]
         name = next((name for name in self._consumers_by_queue if matches(name, topic)), None)
-        if name is None:
+        if not leased[1].is_open:
+            self.take()  # The lease has ended while the message waited, so another message takes its place.
+        elif name is None:
             self._settle(leased, "release")
         elif message := self._open(leased, name in self._unacknowledged):
             self._consume(self._consumers_by_queue[name], message)

@@ -97,22 +97,26 @@ class Prefetcher:
         self._submit(self._add, answer, refused)
 
     def take(self) -> Lease | None:
-        """Returns a leased request, or None if none has arrived. The hosts take turns."""
+        """Returns a leased request, or None if none has arrived. The hosts take turns.
+
+        Skips a request whose lease has ended while it waited, for example by a cancel or a purge.
+        """
         if not self._is_taking:
             self._is_taking = True
             self._submit(self._take, self._ahead)
         while self._arrived:
             lease = self._arrived.popleft()
             self._turns.setdefault(lease.task["topic"], deque()).append(lease)
-        if not self._turns:
-            return None
-        topic = next(iter(self._turns))
-        waiting = self._turns.pop(topic)
-        lease = waiting.popleft()
-        if waiting:
-            self._turns[topic] = waiting
-        self._submit(self._take, 1)
-        return lease
+        while self._turns:
+            topic = next(iter(self._turns))
+            waiting = self._turns.pop(topic)
+            lease = waiting.popleft()
+            if waiting:
+                self._turns[topic] = waiting
+            self._submit(self._take, 1)
+            if lease.is_open:
+                return lease
+        return None
 
     def done(self, lease: Lease) -> None:
         self._submit(self._finish, lease)
