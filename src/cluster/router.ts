@@ -163,7 +163,7 @@ export class Router {
     const covered = (): readonly number[] => only ?? this.#self.ownedShards();
     const versions = (): string =>
       covered()
-        .map((shard) => `${shard}:${store.shardTable.releasesOf(shard)}`)
+        .map((shard) => `${shard}:${store.shardTable.tenureOf(shard)}`)
         .join();
     const [before, at] = [versions(), PEER_METHODS[method].signalAt!];
     const answer = await this.here(

@@ -4,7 +4,9 @@ import { shardOf } from '../../src/core/message-keys.ts';
 import { StepScheduler } from '../../src/engine/scheduling/step-scheduler.ts';
 import { deferred } from '../../src/engine/util/deferred.ts';
 import { CassandraStore } from '../../src/storage/cassandra/store.ts';
+import { TableReader } from '../../src/storage/cassandra/table-reader.ts';
 import { TableWriter } from '../../src/storage/cassandra/table-writer.ts';
+import { LOST_CONTENT } from '../../src/storage/tables.ts';
 import { fill, namesOf } from '../engine/support/parking.ts';
 import { inCluster } from './story.ts';
 import { setKnobs } from './world/knobs.ts';
@@ -109,6 +111,27 @@ test('a large payload that is written ahead, while the other owner replaces it',
     await servers.start(1);
     const [task] = await servers.direct((next) => next.lease({ topics: [topic] }));
     expect(task?.payload === 'b'.repeat(200_000)).toBe(true);
+  }));
+
+test("a read that meets the other owner's deletion of a large payload reports no damage", () =>
+  inCluster(CLUSTER, async ({ queue, loop, servers }) => {
+    const topic = TOPICS.find((name) => shardOf(name, CLUSTER.shards) === 1)!;
+    const { id } = await queue.enqueue(topic, { payload: 'x'.repeat(200_000) });
+    await servers.stopAll();
+    await servers.start(1);
+    const [{ find }, answer] = [TableReader.prototype, deferred<void>()];
+    const spy = vi.spyOn(TableReader.prototype, 'find');
+    spy.mockImplementation(async function (this: TableReader, table, keys) {
+      if (table !== 'task') return find.call(this, table, keys);
+      spy.mockRestore();
+      const rows = await find.call(this, table, keys).finally(() => answer.promise);
+      return rows.map((row) => ({ ...row, payload: LOST_CONTENT }));
+    });
+    const reading = servers.running[0]!.queue.task(topic, id!);
+    await loop.sleep(100);
+    await lendShard(servers, async () => {});
+    answer.resolve();
+    expect(await reading).toMatchObject({ id, state: 'ready' });
   }));
 
 test('a settle call whose topic moves between two steps repeats only the reports that are left', () => {

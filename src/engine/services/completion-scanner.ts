@@ -24,7 +24,7 @@ import { isBeforeWakeUp, isOverdue, type Suspect } from '../scanner-messages.ts'
 import { openRangesOf } from '../state/open-tasks.ts';
 import { largeBytesAt, stepSize } from '../state/steps.ts';
 import { dueTime, isOpen } from '../state/task-row.ts';
-import { toQueueError } from '../store-errors.ts';
+import { isNotOwner, toQueueError } from '../store-errors.ts';
 import { PeriodicJob } from './periodic-job.ts';
 import { changeSlice, ownedSlices } from './scanner-progress.ts';
 import type { Service, ServiceContext } from './service.ts';
@@ -172,15 +172,15 @@ export class CompletionScanner implements Service {
 
   /** Lets the scan go on after a log whose tasks are unavailable or damaged. Rethrows any other error. */
   #skipUnreadable(log: CheckpointRow, error: unknown): Findings {
-    const { engine, warn } = this.#context;
+    const { warn } = this.#context;
+    // The topic's owner is deleting the content that this server has read.
+    if (isNotOwner(error)) return NO_FINDINGS;
     if (error instanceof StoreUnavailableError) {
       warn({ err: toQueueError(error), topic: log.topic }, 'failed to scan an unavailable topic; will retry');
       return NO_FINDINGS;
     }
     if (!(error instanceof StoreDamagedError)) throw error;
-    // Warns only on the topic's owner. To another server, content that the owner has just deleted looks like damage.
-    if (engine.owns('checkpoint', log))
-      warn({ err: error, topic: log.topic }, 'failed to scan a damaged topic; skipped it');
+    warn({ err: error, topic: log.topic }, 'failed to scan a damaged topic; skipped it');
     return NO_FINDINGS;
   }
 

@@ -115,11 +115,17 @@ export class ShardTable {
   }
 
   /**
-   * Counts this server's releases of a shard. Callers compare two counts to detect a release, even if the server has
-   * regained the shard since.
+   * Numbers the periods in which this server owns a shard. Callers compare two numbers to detect a release, even if the
+   * server has regained the shard since. Null: the server does not own the shard now.
    */
-  releasesOf(shard: number): number {
-    return this.#releases.get(shard) ?? 0;
+  tenureOf(shard: number): number | null {
+    return this.owns(shard) ? (this.#releases.get(shard) ?? 0) : null;
+  }
+
+  /** Returns a check of whether this server has owned the shards without a break, from this call on. */
+  watchOwnership(shards: readonly number[]): () => boolean {
+    const tenures = shards.map((shard) => this.tenureOf(shard));
+    return () => shards.every((shard, at) => tenures[at] !== null && tenures[at] === this.tenureOf(shard));
   }
 
   /** Whether this server has released a shard, and has become its owner again after the timestamp `since`. */
@@ -269,7 +275,7 @@ export class ShardTable {
       const since = this.#owned.get(shard);
       if (since === undefined) return [];
       this.#owned.delete(shard);
-      this.#releases.set(shard, this.releasesOf(shard) + 1);
+      this.#releases.set(shard, (this.#releases.get(shard) ?? 0) + 1);
       // Records the release, so that `accept` does not take the shard back. The table `shard` still names this server
       // as the owner, which `accept` would mistake for a new hand-over.
       this.#given.set(shard, since);

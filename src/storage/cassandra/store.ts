@@ -6,6 +6,7 @@
  * A commit resolves when the journal has it. Until the tables have it too, each read merges them with the row buffer.
  */
 
+import { QueueError } from '../../core/errors.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { compareNames } from '../../core/names.ts';
 import { withTimeout } from '../../core/runtime.ts';
@@ -26,6 +27,7 @@ import {
   delayedAfter,
   type Page,
   type Paged,
+  StoreDamagedError,
   StoreUnavailableError,
   type TrimmedRange,
   type WriteAhead,
@@ -35,7 +37,7 @@ import { maxRetainedBytes, maxUnwrittenBytes } from './buffer-limits.ts';
 import type { Journal } from './journal.ts';
 import type { Keyspace } from './keyspace.ts';
 import { LargeContent } from './large-content.ts';
-import { partitionName, type Row, rowName } from './partition-layout.ts';
+import { hasParts, partitionName, type Row, rowName } from './partition-layout.ts';
 import { RangeRead } from './range-read.ts';
 import { RecordBatcher } from './record-batcher.ts';
 import { RowBuffer } from './row-buffer.ts';
@@ -119,7 +121,7 @@ export class CassandraStore implements AuditableStore {
    */
   async read<T extends Table>(table: T, keys: readonly KeyOf<T>[]): Promise<readonly (Rows[T] | null)[]> {
     if (!this.#mayRead(table)) await this.#untilReadable(table);
-    return this.#buffer.during(table, keys, async () => {
+    return this.#readContent(table, keys, async () => {
       const stored = new Map<string, Row | null>();
       for (;;) {
         // The buffer may evict a written row during the fetch. The next iteration then fetches that row too.
@@ -148,6 +150,19 @@ export class CassandraStore implements AuditableStore {
     return (await this.#range(table, from, limit)) as readonly Rows[T][];
   }
 
+  /**
+   * Runs a read of rows that may have large content. Only their owner can tell damage from a deletion in progress,
+   * because only its row buffer knows of the deletion. Any other server may see a task without its chunks.
+   * @throws QueueError `not-owner` instead of StoreDamagedError, unless this server was the owner throughout the read
+   */
+  #readContent<T>(table: Table, keys: readonly object[], read: () => Promise<T>): Promise<T> {
+    if (!hasParts(table)) return this.#buffer.during(table, keys, read);
+    const isStillOwner = this.shardTable.watchOwnership(keys.map((key) => shardOfRow(table, key, this.shards)));
+    return this.#buffer.during(table, keys, read).catch((error: unknown) => {
+      throw error instanceof StoreDamagedError && !isStillOwner() ? new QueueError('not-owner') : error;
+    });
+  }
+
   #mayRead(table: Table): boolean {
     if (table !== 'task' && table !== 'delayed') return true;
     return this.#buffer.retainedBytes + this.#writeBehind.stalledBytes <= maxRetainedBytes();
@@ -167,7 +182,7 @@ export class CassandraStore implements AuditableStore {
     endId: number,
     columns?: readonly string[],
   ): Promise<readonly Row[]> {
-    return this.#buffer.during('task', [{ topic }], async () => {
+    return this.#readContent('task', [{ topic }], async () => {
       const segments: RangeRead[] = [];
       const found = () => segments.flatMap((segment) => segment.rows());
       for (let next = id; ; ) {
@@ -188,7 +203,7 @@ export class CassandraStore implements AuditableStore {
 
   readonly readDelayed = async (from: KeyOf<'delayed'>, limit: number, onlyHeads = false): Promise<DelayedPage> => {
     if (!this.#mayRead('delayed')) await this.#untilReadable('delayed');
-    return this.#buffer.during('delayed', [from], async () => {
+    return this.#readContent('delayed', [from], async () => {
       const read = this.#rangeRead('delayed', '>=', from);
       await read.fetch(limit, onlyHeads ? HEAD_COLUMNS.delayed : undefined);
       const { rows, last } = read.page(limit);
@@ -230,7 +245,7 @@ export class CassandraStore implements AuditableStore {
 
   /** Reads at most `limit` rows of one partition, starting at a key. */
   #range(table: Table, from: object, limit: number): Promise<readonly Row[]> {
-    return this.#buffer.during(table, [from], async () => {
+    return this.#readContent(table, [from], async () => {
       const read = this.#rangeRead(table, '>=', from);
       for (;;) {
         await read.fetch(limit);

@@ -15,8 +15,7 @@ import { wideTableOf } from './wide-tables.ts';
 type Key = KeyOf<'checkpoint'>;
 
 interface OwningStore extends Pick<Store, 'read' | 'commit'> {
-  owns(shard: number): boolean;
-  readonly shardTable: Pick<ShardTable, 'releasesOf'>;
+  readonly shardTable: Pick<ShardTable, 'watchOwnership'>;
 }
 
 export class TokenRangeWalk implements CheckpointWalk {
@@ -68,14 +67,12 @@ export class TokenRangeWalk implements CheckpointWalk {
    */
   reindex(log: Key): Promise<void> {
     const shard = shardOfRow('checkpoint', log, this.#keyspace.shards);
-    const tenure = (): number | null => (this.#store.owns(shard) ? this.#store.shardTable.releasesOf(shard) : null);
     return this.#buffer.during('checkpoint', [log], async () => {
-      const before = tenure();
+      const isStillOwner = this.#store.shardTable.watchOwnership([shard]);
       const [stored] = await this.#store.read('checkpoint', [log]);
       const row = (this.#buffer.find('checkpoint', log) ?? stored) as CheckpointRow | null;
       // If the shard has left and returned during the read, another owner may have changed the row.
-      if (before === null || tenure() !== before)
-        throw new StoreUnavailableError(`the topic ${log.topic} has had another owner`);
+      if (!isStillOwner()) throw new StoreUnavailableError(`the topic ${log.topic} has had another owner`);
       if (row === null) return;
       const committed = this.#store.commit([{ table: 'checkpoint', before: row, after: { ...row } }], []);
       const entry = this.#buffer.entry('checkpoint', log);
