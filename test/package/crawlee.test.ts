@@ -146,6 +146,26 @@ test('a crawler that has stopped gives back the requests that it leased ahead', 
   expect(await server.queue.lease({ topics: ['stopped/*'], waitMs: 10_000 })).toMatchObject([{ attempt: 1 }]);
 });
 
+test('a crawler drops a request that is cancelled after it was leased ahead', async () => {
+  const server = await serverForTest();
+  const program = await project.write(
+    'cancelled.mjs',
+    `import { setTimeout } from 'node:timers/promises';
+     import { EbbmarkRequestManager } from 'ebbmark-crawlee';
+     const queue = new EbbmarkRequestManager({ name: 'cancelled', url: '${server.url}', leaseMs: 3000 });
+     await queue.addRequest({ url: 'http://a.example/' });
+     console.log(await queue.isEmpty());
+     while (!(await queue.isEmpty())) await setTimeout(20);`,
+  );
+  const child = spawn(process.execPath, [program]);
+  onTestFinished(() => void child.kill('SIGKILL'));
+  const exited = once(child, 'exit');
+  await once(child.stdout, 'data');
+  const { tasks } = await server.queue.tasks('cancelled/a.example');
+  await server.queue.cancel('cancelled/a.example', tasks[0]!.id);
+  expect(await exited).toEqual([0, null]);
+});
+
 test('a call is repeated if its answer breaks off', async () => {
   let calls = 0;
   const http = createServer((_, response) => {

@@ -30,7 +30,7 @@ export class Leases {
   readonly #queue: HttpQueue;
   readonly #prefix: string;
   readonly #leaseMs: number;
-  readonly #prefetched: LeasedTask[] = [];
+  #prefetched: LeasedTask[] = [];
   /** Whether the crawler has polled since the last heartbeat. */
   #hasPolled = false;
   #leasing: Promise<void> | null = null;
@@ -106,10 +106,17 @@ export class Leases {
     this.#inBatches(tasks, (leases) => ({ extend: leases.map((lease) => ({ ...lease, leaseMs })) })).catch(() => {});
   }
 
+  /** Drops the prefetched tasks whose leases have ended, for example by a cancel or in an outage. */
+  #dropLost(extensions: readonly { readonly leaseId: string; readonly ok: boolean }[]): void {
+    const lost = new Set(extensions.filter(({ ok }) => !ok).map(({ leaseId }) => leaseId));
+    this.#prefetched = this.#prefetched.filter(({ leaseId }) => !lost.has(leaseId));
+  }
+
   async #inBatches(tasks: LeasedTask[], requestOf: (leases: { leaseId: string }[]) => SettleRequest): Promise<void> {
     for (let start = 0; start < tasks.length; start += MAX_BATCH) {
       const leases = tasks.slice(start, start + MAX_BATCH).map(({ leaseId }) => ({ leaseId }));
-      await this.#queue.settle(requestOf(leases));
+      const { extend } = await this.#queue.settle(requestOf(leases));
+      this.#dropLost(extend);
     }
   }
 }
