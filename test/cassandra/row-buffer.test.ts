@@ -1,9 +1,10 @@
 import { expect, test } from 'vitest';
+import { KNOBS } from '../../src/core/knobs.ts';
 import { deferred } from '../../src/engine/util/deferred.ts';
 import type { Write } from '../../src/storage/cassandra/record.ts';
 import { RowBuffer } from '../../src/storage/cassandra/row-buffer.ts';
 import type { Change } from '../../src/storage/store.ts';
-import type { TopicRow } from '../../src/storage/tables.ts';
+import type { PrefixCountRow, TopicRow } from '../../src/storage/tables.ts';
 import { delayed, put, task } from '../storage/rows.ts';
 import { memoryKeyspace } from './memory-keyspace.ts';
 
@@ -62,6 +63,21 @@ function change(buffer: RowBuffer, before: TopicRow | null, after: TopicRow): vo
 
 const writeAll = (buffer: RowBuffer, meanwhile = (): void => {}) =>
   Promise.all([...buffer.due(Number.POSITIVE_INFINITY, 0)].map((one) => buffer.write(one, async () => meanwhile())));
+
+test('a write that merges all changes of a new shard still deletes the timer partitions that they have passed', async () => {
+  const buffer = new RowBuffer(() => 0, 1);
+  let before: PrefixCountRow | null = null;
+  for (const version of [1, 2, 3]) {
+    const after = { prefix: '*', shard: 0, version, timersFrom: version * KNOBS.timerPeriodMs } as PrefixCountRow;
+    const sent = buffer.send([{ table: 'prefixCount', before, after }], []);
+    buffer.confirm(buffer.draft([sent], version, -1), version, version);
+    before = after;
+  }
+  const [partition] = buffer.due(Number.POSITIVE_INFINITY, 0);
+  await buffer.write(partition!, async (writes) => {
+    expect(writes.flatMap((write) => (write.kind === 'passed' ? write.cells.period : []))).toEqual([1, 2]);
+  });
+});
 
 test('a row stays for a read that began before its last write, also when an earlier read ends', async () => {
   const buffer = new RowBuffer(() => 0, 1);

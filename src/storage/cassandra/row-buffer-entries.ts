@@ -2,10 +2,10 @@
 import { heapBytesOf } from '../../core/json.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import type { Change, TrimmedRange } from '../store.ts';
-import type { CheckpointRow, Content, PrefixCountRow, Table, Task } from '../tables.ts';
-import { entryWrites, passedWrites, rewrites } from './index-tables.ts';
+import type { CheckpointRow, Content, Table, Task } from '../tables.ts';
+import { entryWrites, rewrites } from './index-tables.ts';
 import { CONTENTS, type ContentColumn, type Row } from './partition-layout.ts';
-import { type Deletion, difference, keyOf, type Write } from './record.ts';
+import { type Deletion, difference, type IndexWrite, keyOf, type Write } from './record.ts';
 import type { Cells } from './wide-column.ts';
 
 const ROW_BYTES = 300;
@@ -68,9 +68,10 @@ export interface Partition {
   readonly entries: Map<string, Entry>;
   readonly trims: Trim[];
   /**
-   * Chunk deletions that are in the journal, and wait for the write-behind. The key names the deleted row or column.
+   * Deletions of chunks and of timer partitions that are in the journal, and wait for the write-behind. They follow
+   * from each single change, so a write that merges several changes could not derive them. The key is `deletionName`.
    */
-  readonly chunkDeletions: Map<string, Write>;
+  readonly deletions: Map<string, Write>;
   /** The write in flight, and the row states that it will leave in the tables. Null: no write is in flight. */
   writing: { readonly writes: readonly Write[]; readonly states: ReadonlyMap<Entry, Row | null> } | null;
   /** When the oldest unwritten change became durable, by the monotonic clock. */
@@ -95,7 +96,7 @@ export interface Draft {
    * tables yet. The draft repeats those changes, so that they are not lost.
    */
   readonly moved: ReadonlySet<Partition>;
-  readonly chunkDeletions: readonly (readonly [Partition, Deletion])[];
+  readonly deletions: readonly (readonly [Partition, Deletion | IndexWrite])[];
   readonly writes: readonly Write[];
 }
 
@@ -136,12 +137,11 @@ export function addWrites(writes: Write[], entry: Entry, before: Row | null, aft
   }
   if (after !== null) writes.push({ kind: 'row', table, cells: cellsOf(entry, before, after), time });
   else if (before !== null) writes.push({ kind: 'gone', table, cells: keyOf(table, key), time });
-  if (table === 'prefixCount') writes.push(...passedWrites(before as PrefixCountRow, after as PrefixCountRow, time));
   if (table !== 'checkpoint') return;
   writes.push(...entryWrites(before as CheckpointRow | null, after as CheckpointRow | null, time));
 }
 
-/** The key of a deletion in `Partition.chunkDeletions`. */
+/** The key of a deletion in `Partition.deletions`. */
 export const deletionName = (cells: Cells): string => JSON.stringify(cells);
 
 /**
@@ -149,14 +149,11 @@ export const deletionName = (cells: Cells): string => JSON.stringify(cells);
  * Example: a payload changes from A to B and back to A. The first change schedules the deletion of A's chunks. So A
  * must be written again, although the payload looks unchanged.
  */
-function afterDeletions(
-  { partition: { chunkDeletions }, table, key, durable }: Entry,
-  written: Row | null,
-): Row | null {
-  if (chunkDeletions.size === 0 || written === null || durable === null) return written;
+function afterDeletions({ partition: { deletions }, table, key, durable }: Entry, written: Row | null): Row | null {
+  if (deletions.size === 0 || written === null || durable === null) return written;
   const cells = keyOf(table, key);
-  if (chunkDeletions.has(deletionName(cells))) return null;
-  const replaced = CONTENTS.filter((column) => chunkDeletions.has(deletionName({ ...cells, column })));
+  if (deletions.has(deletionName(cells))) return null;
+  const replaced = CONTENTS.filter((column) => deletions.has(deletionName({ ...cells, column })));
   return { ...written, ...Object.fromEntries(replaced.map((column) => [column, undefined])) };
 }
 
@@ -164,8 +161,8 @@ function afterDeletions(
  * Collects a partition's durable changes that still need a write to the tables. Skips row states already in flight.
  * @returns the writes, and in `states` each row as the tables will hold it afterwards
  */
-export function unwrittenOf({ entries, trims, chunkDeletions, writing }: Partition) {
-  const writes = [...chunkDeletions.values()];
+export function unwrittenOf({ entries, trims, deletions, writing }: Partition) {
+  const writes = [...deletions.values()];
   const states = new Map<Entry, Row | null>();
   const late = trims.filter(({ time, missedBy }) => time !== null && missedBy === null);
   for (const { range, time } of late) writes.push({ kind: 'trimmed', range, time: time! });

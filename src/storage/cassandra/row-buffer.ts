@@ -8,11 +8,12 @@
  */
 
 import type { Change, TrimmedRange } from '../store.ts';
-import { type CheckpointRow, shardOfRow, type Table, type Task } from '../tables.ts';
+import { type CheckpointRow, type PrefixCountRow, shardOfRow, type Table, type Task } from '../tables.ts';
 import { chunkDeletions } from './chunk-deletions.ts';
+import { passedWrites } from './index-tables.ts';
 import { partitionName, type Row, rowName } from './partition-layout.ts';
 import { ReadPins } from './read-pins.ts';
-import { type Deletion, keyOf, type Write } from './record.ts';
+import { type Deletion, type IndexWrite, keyOf, type Write } from './record.ts';
 import {
   addWrites,
   bySegment,
@@ -141,10 +142,13 @@ export class RowBuffer {
     }
     const trims = commits.flatMap((commit) => commit.trims);
     const writes: Write[] = trims.map(([, { range }]) => ({ kind: 'trimmed', range, time: time - 1 }));
-    const deletions: [Partition, Deletion][] = [];
+    const deletions: [Partition, Deletion | IndexWrite][] = [];
     for (const [entry, after] of states) {
       addWrites(writes, entry, entry.durable, after, after === null ? time - 1 : time);
       for (const write of chunkDeletions(entry, after, time)) deletions.push([entry.partition, write]);
+      if (entry.table !== 'prefixCount') continue;
+      for (const write of passedWrites(entry.durable as PrefixCountRow, after as PrefixCountRow, time))
+        deletions.push([entry.partition, write]);
     }
     for (const [, write] of deletions) writes.push(write);
     const moved = new Set<Partition>();
@@ -161,13 +165,13 @@ export class RowBuffer {
       states,
       trims,
       moved,
-      chunkDeletions: deletions,
+      deletions,
       writes,
     };
   }
 
   /** Marks a draft as durable, which lets the write-behind write its rows. */
-  confirm({ upTo, states, trims, moved, chunkDeletions }: Draft, time: number, record: number): void {
+  confirm({ upTo, states, trims, moved, deletions }: Draft, time: number, record: number): void {
     this.#durableCommit = upTo;
     for (const partition of moved) {
       if (this.#writing.has(partition)) this.#writing.set(partition, record);
@@ -181,7 +185,7 @@ export class RowBuffer {
       entry.time = after === null ? time - 1 : time;
       this.#markDirty(entry.partition, record);
     }
-    for (const [partition, write] of chunkDeletions) partition.chunkDeletions.set(deletionName(write.cells), write);
+    for (const [partition, write] of deletions) partition.deletions.set(deletionName(write.cells), write);
     for (const [partition, trim] of trims) {
       trim.time = time - 1;
       for (const entry of partition.entries.values()) {
@@ -251,7 +255,7 @@ export class RowBuffer {
     this.#dirty.delete(partition);
     const { writes, states, trims } = unwrittenOf(partition);
     partition.writing = { writes, states };
-    partition.chunkDeletions.clear();
+    partition.deletions.clear();
     await write(writes);
     for (const [entry, row] of states) [entry.written, entry.missedBy] = [row, this.#pins.last];
     for (const trim of trims) trim.missedBy = this.#pins.last;
@@ -302,7 +306,7 @@ export class RowBuffer {
       name,
       entries: new Map(),
       trims: [],
-      chunkDeletions: new Map(),
+      deletions: new Map(),
       writing: null,
       dirtyAt: 0,
     };

@@ -153,7 +153,7 @@ export const KEYSPACE_MUTANTS: readonly Mutant[] = [
   onKeyspace(
     'replaced-content-stays',
     'the chunks of replaced content are never deleted',
-    'partition.chunkDeletions.set(deletionName(write.cells), write);',
+    'partition.deletions.set(deletionName(write.cells), write);',
     ';',
   ),
   onKeyspace(
