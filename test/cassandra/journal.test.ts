@@ -16,6 +16,25 @@ test('a journal expires after a day, unless it has had a commit', async () => {
   expect([...(await readRevisions(connection, [used.name, unused.name])).keys()]).toEqual([used.name]);
 });
 
+test('a journal that is closed without a commit still expires', async () => {
+  let now = Date.now();
+  const data = new MemoryDatabase(() => now);
+  const connection = { database: connectTo(data), runtime: systemRuntime, log: { info() {}, warn() {} } };
+  await (await Journal.open(connection, () => now)).close();
+  now += 2 * 86_400_000;
+  expect(data.rowsOf(JOURNAL)).toEqual([]);
+});
+
+test('an unanswered commit does not count as refused if the connection is closed', async () => {
+  const database = connectTo(new MemoryDatabase(Date.now));
+  const journal = await Journal.open({ database, runtime: systemRuntime, log: { info() {}, warn() {} } }, Date.now);
+  database.writeIf = async () => {
+    Object.assign(database, { isClosed: true, read: () => Promise.reject(new StoreUnavailableError('closed')) });
+    return { kind: 'unknown', error: new Error('timed out') };
+  };
+  await expect(journal.append('[]', journal.nextTime(), 0)).rejects.toThrow(OutcomeUnknownError);
+});
+
 test('an unanswered commit does not count as refused if its journal has been deleted (Q2)', async () => {
   const data = new MemoryDatabase(Date.now);
   const database = connectTo(data);

@@ -8,7 +8,7 @@
 import { backoffMs } from '../../core/backoff.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { pause } from '../../core/runtime.ts';
-import { StoreUnavailableError } from '../store.ts';
+import { OutcomeUnknownError, StoreUnavailableError } from '../store.ts';
 import type { ConditionalMutation, Connection } from './wide-column.ts';
 
 const RETRY = { backoffMs: 50, maxBackoffMs: 500 };
@@ -21,6 +21,7 @@ const RETRY = { backoffMs: 50, maxBackoffMs: 500 };
  *   On a slow link, a large write can time out although it arrives. Blind retries would then block the link for ever
  * @returns whether the database applied the write
  * @throws StoreUnavailableError if it has given up, or if the connection was closed meanwhile
+ * @throws OutcomeUnknownError if the connection was closed after an attempt that got no answer
  */
 export async function writeIf(
   { database, runtime }: Connection,
@@ -42,8 +43,10 @@ export async function writeIf(
       isUnknown = true;
       database.warn({ err: outcome.error, attempt }, 'failed to learn the outcome of a conditional write; will retry');
     } catch (error) {
-      if (!(error instanceof StoreUnavailableError) || database.isClosed) throw error;
-      if (!isUnknown && runtime.monotonic() - startedAt > KNOBS.giveUpMs) throw error;
+      if (!(error instanceof StoreUnavailableError)) throw error;
+      if (database.isClosed && isUnknown)
+        throw new OutcomeUnknownError(`${database.name} was closed before a conditional write got an answer`);
+      if (!isUnknown && (database.isClosed || runtime.monotonic() - startedAt > KNOBS.giveUpMs)) throw error;
       database.warn({ err: error, attempt }, 'failed to send a conditional write; will retry');
     }
   }

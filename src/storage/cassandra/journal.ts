@@ -29,8 +29,8 @@ const HEADER = -1;
  */
 const TRUSTED_MS = 3_600_000;
 /**
- * A new journal expires after this long, unless it gets a commit. This cleans up after a server that dies before it
- * registers in the table `server`, because no peer knows of its journal.
+ * A new journal expires after this long, unless it gets a commit. This cleans up after a server that dies or gives up
+ * before it registers in the table `server`, because no peer knows of its journal.
  */
 const UNUSED_TTL_S = 86_400;
 /**
@@ -63,6 +63,8 @@ export class Journal {
   #trustedUntil = Number.NEGATIVE_INFINITY;
   /** The running read of the header, which all waiting writes share. */
   #checking: Promise<void> | null = null;
+  /** Whether the journal has had a commit, which clears its time to live (`UNUSED_TTL_S`). */
+  #isUsed = false;
   /** The number of records that this server has written. */
   count = 0;
 
@@ -122,6 +124,7 @@ export class Journal {
     if (!isApplied) throw new FencedError(FENCED);
     this.#trustedUntil = sentAt + TRUSTED_MS;
     this.#revision = time;
+    this.#isUsed = true;
     if (record !== null) this.count++;
   }
 
@@ -158,7 +161,7 @@ export class Journal {
   /** Closes the journal and deletes its records. Call it only when the tables have all of its rows. */
   async close(): Promise<void> {
     await writeIf(this.#connection, [
-      updateHeader(this.name, { open: false }, { open: true }),
+      { ...updateHeader(this.name, { open: false }, { open: true }), ...(!this.#isUsed && { ttlS: UNUSED_TTL_S }) },
       { kind: 'delete', table: JOURNAL, key: { server: this.name }, range: { from: 0, to: KNOBS.journalRecords } },
     ]);
   }

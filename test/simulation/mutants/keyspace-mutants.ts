@@ -59,8 +59,8 @@ export const KEYSPACE_MUTANTS: readonly Mutant[] = [
   onKeyspace(
     'unused-journal-kept',
     'a server that dies right after opening its journal leaves it behind for ever',
-    'ttlS: UNUSED_TTL_S',
-    'ttlS: 0',
+    '...header, ttlS: UNUSED_TTL_S',
+    '...header, ttlS: 0',
     { test: 'test/cassandra/journal.test.ts' },
   ),
   onKeyspace(
