@@ -1,9 +1,10 @@
 /** The chunks of large content, on the simulator's database in memory. */
 import { expect, test, vi } from 'vitest';
-import { wideTableOf } from '../../src/storage/cassandra/wide-tables.ts';
+import { TableWriter } from '../../src/storage/cassandra/table-writer.ts';
+import { JOURNAL, SERVER, wideTableOf } from '../../src/storage/cassandra/wide-tables.ts';
 import { StoreUnavailableError } from '../../src/storage/store.ts';
 import type { DelayedRow, TaskRow } from '../../src/storage/tables.ts';
-import type { MemoryDatabase } from '../simulation/wide-column/memory-database.ts';
+import { type MemoryDatabase, tokenOfRow } from '../simulation/wide-column/memory-database.ts';
 import { inCalmCluster } from '../simulation/world/calm-cluster.ts';
 import { delayed, put, task } from '../storage/rows.ts';
 import { memoryKeyspace } from './memory-keyspace.ts';
@@ -95,6 +96,24 @@ test('content that was written ahead for a duplicate goes when its call ends', (
     await loop.sleep(100);
     expect(chunksIn(data)).toHaveLength(4);
   }));
+
+test.each([20_000, 200_000])('refused commits leave no chunks of %i characters under a key (Q10)', (length) =>
+  inCalmCluster({ servers: 1, shards: 2 }, async (loop, servers, { cassandra: { data } }) => {
+    const { queue } = servers.running[0]!;
+    await queue.enqueue('t', { payload: 1, delayMs: 600_000 });
+    const journal = tokenOfRow(JOURNAL, { server: data.rowsOf(SERVER)[0]!.server! });
+    const written = vi.spyOn(TableWriter.prototype, 'writePart');
+    for (let tries = 0; tries < 3; tries++) {
+      data.hasQuorum = (token) => token !== journal;
+      await expect(queue.enqueue('t', { payload: 'a'.repeat(length), delayMs: 600_000 })).rejects.toThrow();
+      data.hasQuorum = () => true;
+      await servers.untilHealthy();
+    }
+    await loop.sleep(100);
+    expect(written).toHaveBeenCalled();
+    expect(chunksIn(data)).toEqual([]);
+  }),
+);
 
 test('an inline payload and an inline result reach the tables, although no single write can hold both', async () => {
   const { keyspace, store } = await memoryKeyspace();

@@ -3,8 +3,8 @@
  * chunks, and the journal record holds only their name. So Cassandra stores the content once, and records stay small.
  *
  * The chunks are stored under their task's key. They are deleted with the task, or when their column gets a new value
- * (`chunk-deletions.ts`). Chunks that were written ahead are also deleted if no commit uses them. Only a crash, a
- * refused commit or a time-out can leave orphaned chunks behind.
+ * (`chunk-deletions.ts`). Chunks are also deleted if no commit uses them, or if the journal refuses their commit. Only
+ * a crash, a failover or a failed deletion can leave orphaned chunks behind.
  */
 import { isDeepStrictEqual } from 'node:util';
 import { KNOBS } from '../../core/knobs.ts';
@@ -40,7 +40,7 @@ export interface ChunkWrite {
   run(): Promise<unknown>;
   /** Makes the row refer to the chunks. Call it after `run` has succeeded. */
   keep(): void;
-  /** Deletes the chunks once the last `run` has written them. Call it if the value goes into the journal instead. */
+  /** Deletes the chunks once the last `run` has ended. Call it if the value goes into the journal instead. */
   discard(): void;
 }
 
@@ -150,12 +150,24 @@ export class LargeContent {
               return written;
             },
             keep: () => keep(chunks),
-            discard: () => this.#deleteUnused(entry.table, after as Task, written),
+            discard: () => written && this.#deleteUnused(entry.table, entry.key, chunks, written),
           });
         }
       }
     }
     return writes;
+  }
+
+  /**
+   * Deletes the chunks of commits that the journal has refused. Their task ids become free again, so each retry would
+   * add chunks under the same key, and a read of that task would fetch them all (Q10).
+   */
+  rollBack(commits: readonly PendingCommit[]): void {
+    for (const [entry] of commits.flatMap(({ changes }) => changes)) {
+      const isDurable = ({ column, content }: Chunks): boolean => (entry.durable as Task | null)?.[column] === content;
+      for (const chunks of entry.chunks) if (!isDurable(chunks)) this.#deleteUnused(entry.table, entry.key, chunks);
+      entry.chunks = entry.chunks.filter(isDurable);
+    }
   }
 
   /**
@@ -179,7 +191,7 @@ export class LargeContent {
       }),
       release: () => {
         if (this.#ahead.get(cell) === ahead) this.#ahead.delete(cell);
-        if (!ahead.isUsed) this.#deleteUnused(table, task, written);
+        if (!ahead.isUsed) this.#deleteUnused(table, task, chunks, written);
       },
     };
   }
@@ -194,9 +206,14 @@ export class LargeContent {
     return ahead.isUsed ? { ...ahead.chunks!, content: content! } : null;
   }
 
-  /** Deletes chunks that no row refers to, bypassing the journal. It ignores a failure, which only wastes space. */
-  #deleteUnused(table: Table, task: Task, written: Promise<Chunks> | undefined): void {
-    written?.then(({ name, time }) => this.#writer.deletePart(table, task, name, time)).catch(() => {});
+  /**
+   * Deletes chunks that no row refers to, bypassing the journal. It ignores a failure, which only wastes space.
+   * @param written the write of the chunks. They are deleted also if it fails, because Cassandra may have stored some
+   */
+  #deleteUnused(table: Table, key: object, { name, time }: Chunks, written?: Promise<unknown>): void {
+    Promise.allSettled([written])
+      .then(() => this.#writer.deletePart(table, key, name, time))
+      .catch(() => {});
   }
 
   #newChunks(task: Task, column: ContentColumn, time: number): Chunks {

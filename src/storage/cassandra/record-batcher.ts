@@ -97,6 +97,7 @@ export class RecordBatcher {
         draft = await this.#append(commits, time);
       } catch (error) {
         if (error instanceof FencedError) this.fenced = error;
+        if (error instanceof StoreUnavailableError) this.#large.rollBack(commits);
         this.#buffer.rollBack();
         for (const { reject } of [...group, ...this.#waiters.splice(0)]) reject(error);
         continue;
@@ -141,6 +142,7 @@ export class RecordBatcher {
       if (writes.length + draft.moved.size === 0) throw new StoreUnavailableError(tooLarge);
       deadline ??= this.#runtime.monotonic() + TABLES_MS;
       if (this.#runtime.monotonic() >= deadline) {
+        for (const write of writes) write.discard();
         const isStalled = [...draft.moved].some((partition) => this.#writeBehind.isStalled(partition));
         if (carriesTooMuch && isStalled) await this.#journal.abandon();
         const [cause] = failures.values();
