@@ -14,7 +14,7 @@ import { groupBy } from '../core/group-by.ts';
 import { KNOBS } from '../core/knobs.ts';
 import { shardOf } from '../core/message-keys.ts';
 import { isDamageError } from '../engine/state/state.ts';
-import { failAfterChange, partlyDone, stopIfAborted } from '../engine/store-errors.ts';
+import { partlyDone, stopIfAborted } from '../engine/store-errors.ts';
 import { probed } from './bulk-calls.ts';
 import type { Sources } from './lease-fan-out.ts';
 import type { Membership, Session } from './membership.ts';
@@ -177,7 +177,7 @@ export class Router {
    * Retries a call while shards move.
    * @param attempt tries the call once, or returns null if one of its topics has no owner. Its argument
    *   `mayHaveWritten` is true if an earlier attempt sent a write and got no answer
-   * @throws QueueError `outcome-unknown` if the retries fail after a write got no answer
+   * @throws QueueError `outcome-unknown` if a retry fails or is refused after a write got no answer
    * @throws `UNWANTED` instead of retrying, if a long poll or bulk call was aborted with that reason
    */
   async untilOwned<T>(
@@ -187,7 +187,10 @@ export class Router {
   ): Promise<T> {
     const { env } = this.#self;
     let mayHaveWritten = false;
-    const fail = (error: unknown) => (mayHaveWritten ? failAfterChange(error) : Promise.reject(error));
+    // After an unanswered write, no refusal proves that nothing has changed. The retry may even be refused because of
+    // that write, for example with `settings-conflict`.
+    const fail = (error: unknown) =>
+      Promise.reject(mayHaveWritten && error instanceof QueueError ? partlyDone(error) : error);
     const isLong = PEER_METHODS[method].bulk || PEER_METHODS[method].waits !== undefined;
     for (let outage: { readonly since: number; readonly ownerChanges: number } | null = null; ; ) {
       const [startedAt, { ownerChanges }] = [env.monotonic(), this.#self];

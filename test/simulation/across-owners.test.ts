@@ -199,6 +199,22 @@ test.each(['redrive', 'purge'] as const)('a stop does not wait for the end of a 
   }),
 );
 
+test('a forwarded write is not reported as refused if its unanswered first try has caused the refusal', () =>
+  inCluster({ ...CLUSTER, servers: 2 }, async ({ loop, running: [caller, owner], network }) => {
+    const { queue } = owner!;
+    const index = (await queue.servers()).findIndex(({ status }) => status?.startedAt === queue.status().startedAt);
+    const topic = (await topicsOf(queue))[index]!;
+    const { id } = await queue.enqueue(topic, { payload: 1, delayMs: 600_000 });
+    network.lostAnswers = 1;
+    const calls = Promise.allSettled([caller!.queue.reschedule(topic, id!, { runAt: 0 })]);
+    caller!.process.pause();
+    await loop.sleep(100);
+    network.lostAnswers = 0;
+    expect(await queue.lease({ topics: [topic] })).toHaveLength(1);
+    caller!.process.resume();
+    expect(await calls).toMatchObject([{ reason: { code: 'outcome-unknown' } }]);
+  }));
+
 test('a server that was frozen beyond the dedup window does not repeat an unanswered enqueue', () =>
   inCluster({ ...CLUSTER, servers: 2 }, async ({ loop, running: [frozen, other], network }) => {
     const [{ queue }, dedupWindowMs] = [other!, 120_000];
