@@ -196,6 +196,8 @@ export const KNOBS = {
    * pass.
    */
   scannerReadsPerLog: 5,
+  /** The number of topics, or schedules, for which one service works at once. */
+  jobSlots: 200,
   /** The number of topics in which a redrive or a discard works at once. */
   walkedTopics: 16,
   /** How long the prefix cleaner waits before it frees the row of a prefix that has no settings left. */
@@ -243,6 +245,8 @@ export const KNOBS = {
    * Above this limit, it returns the value cached by the last scan.
    */
   exactTopics: 1_000,
+  /** The fewest topics that a scan of resident topics visits between two pauses. That takes about 0.02 ms. */
+  scanSliceTopics: 50,
   /** The maximum number of results in the query cache. */
   cachedResults: 64,
   /**

@@ -92,6 +92,8 @@ export interface Scenario {
   readonly timeScale: number;
   /** The probability that a client disconnects before its answer arrives. */
   readonly disconnects: number;
+  /** The probability that a server yields to its event loop where it may, as a busy server does. */
+  readonly yields: number;
   readonly restartMs: number;
   /** The mean interval between pauses of a server. 0 means never. */
   readonly pauseEveryMs: number;
@@ -276,6 +278,7 @@ export function drawScenario(
     hoarder: random.chance(0.25),
     // The reference queue needs clocks that do not jump.
     comparesInFaults: random.chance(0.4) && profile !== 'calm' && !LONG_PROFILES.includes(profile) && !has('clocks'),
+    yields: random.pick([0, 0, 0.05, 0.3]),
   };
 }
 

@@ -13,8 +13,8 @@ import type { State } from '../state/state.ts';
 import type { Topic } from '../state/topic.ts';
 import { TopK } from '../util/top-k.ts';
 
-/** How many topics a scan visits between two pauses. That is usually 0.02 to 2 ms of work. `maxMs` caps the time. */
-const SLICE = { min: 50, max: 5_000, maxMs: 3 };
+/** The longest slice of a scan between two pauses: as a multiple of `KNOBS.scanSliceTopics`, and in time. */
+const MAX_SLICE = { factor: 100, ms: 3 };
 /**
  * After a pause, a scan visits this many topics for each millisecond that other work took during the pause. So a scan
  * takes about a tenth of a busy server's time.
@@ -76,12 +76,13 @@ export class TopicScan {
 
   /** Visits the resident active topics whose names start with `begin`, in the order of their names. */
   async each(visit: (topic: Topic) => void, begin = ''): Promise<void> {
-    for (let [from, slice] = [begin, SLICE.min]; ; ) {
+    const least = KNOBS.scanSliceTopics;
+    for (let [from, slice] = [begin, least]; ; ) {
       let visited = 0;
-      const until = this.#env.monotonic() + SLICE.maxMs;
+      const until = this.#env.monotonic() + MAX_SLICE.ms;
       for (const topic of this.#state.topics.from(from)) {
         if (!topic.name.startsWith(begin)) return;
-        if (visited > 0 && visited % SLICE.min === 0 && this.#env.monotonic() > until) slice = visited;
+        if (visited > 0 && visited % least === 0 && this.#env.monotonic() > until) slice = visited;
         if (visited++ === slice) {
           from = topic.name;
           break;
@@ -89,7 +90,8 @@ export class TopicScan {
         if (!topic.isIdle) visit(topic);
       }
       if (visited <= slice) return;
-      slice = Math.min(SLICE.max, Math.max(SLICE.min, Math.ceil((await this.pause(begin)) * TOPICS_PER_BUSY_MS)));
+      const earned = Math.ceil((await this.pause(begin)) * TOPICS_PER_BUSY_MS);
+      slice = Math.min(least * MAX_SLICE.factor, Math.max(least, earned));
     }
   }
 

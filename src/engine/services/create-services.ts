@@ -62,11 +62,11 @@ export function createServices(context: ServiceContext) {
     new PeriodicJob({ action, pauseMs, step }, env, warn);
   const { file } = store;
   const ofTopics = {
-    leaseReaper: perTopic('end leases and retry tasks', 200, reapLeases),
-    delayedPromoter: perTopic('move delayed tasks that are due', 200, promoteDelayed),
-    taskExpirer: perTopic('expire tasks', 200, expireTasks),
-    logTrimmer: perTopic('delete settled tasks', 200, trimLogs),
-    purgeFinisher: perTopic('finish a purge', 200, finishPurge),
+    leaseReaper: perTopic('end leases and retry tasks', KNOBS.jobSlots, reapLeases),
+    delayedPromoter: perTopic('move delayed tasks that are due', KNOBS.jobSlots, promoteDelayed),
+    taskExpirer: perTopic('expire tasks', KNOBS.jobSlots, expireTasks),
+    logTrimmer: perTopic('delete settled tasks', KNOBS.jobSlots, trimLogs),
+    purgeFinisher: perTopic('finish a purge', KNOBS.jobSlots, finishPurge),
   };
   const sumOf = (count: 'backlog' | 'isolatedBacklog') =>
     Object.values(ofTopics).reduce((sum, job) => sum + job[count], 0);
@@ -111,7 +111,7 @@ export function createServices(context: ServiceContext) {
     prefixWalker: new KeyedJob({ action: 'apply the settings of a prefix', concurrency: 2, step: walk }, env, warn),
     prefixCleaner: new KeyedJob({ action: 'release an empty prefix', concurrency: 20, step: clean }, env, warn),
     scheduleLoader: perSchedule('read the schedules', 1, setScheduleTimers),
-    scheduleRunner: perSchedule('fire a schedule', 200, (engine, name) => fire(engine, name, log)),
+    scheduleRunner: perSchedule('fire a schedule', KNOBS.jobSlots, (engine, name) => fire(engine, name, log)),
   };
   const rescuer = new Rescuer(context, jobs);
   const rescueHere = (suspects: readonly Suspect[]) => run(() => rescuer.rescue(suspects));

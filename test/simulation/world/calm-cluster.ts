@@ -15,7 +15,7 @@ export async function inCalmCluster<T>(
   measure: (loop: EventLoop, servers: Servers, deployment: KeyspaceDeployment) => Promise<T>,
 ): Promise<T> {
   const [loop, random] = [new EventLoop(), new Random(SEED)];
-  const scenario = { ...drawScenario(random.fork(), { store: 'cassandra', profile: 'calm' }), ...fixed };
+  const scenario = { ...drawScenario(random.fork(), { store: 'cassandra', profile: 'calm' }), yields: 0, ...fixed };
   const context = { loop, faults: new Faults(loop, random.fork(), NO_FAULTS), scenario, trace() {} };
   const deployment = new KeyspaceDeployment(context);
   const servers = new Servers(context, deployment, random.fork());

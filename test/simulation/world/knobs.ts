@@ -131,6 +131,8 @@ const SMALL: Readonly<Record<keyof Knobs, readonly number[]>> = {
   quickPages: [0, 1],
   journaledContentBytes: [500, 20_000],
   giveUpMs: [0, 500],
+  jobSlots: [3, 8],
+  scanSliceTopics: [1, 2],
 };
 
 /** Each knob with its first value in `SMALL`, which is usually the smallest. */

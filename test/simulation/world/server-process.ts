@@ -51,11 +51,16 @@ export class ServerProcess {
   calls = 0;
   /** The number of timers that the production code has set, and that have neither fired nor been cancelled. */
   timers = 0;
+  /** The probability that `Environment.yieldToEventLoop` begins a wait for the next turn. */
+  yields: number;
+  /** The turn for which all callers of `yieldToEventLoop` wait. Null: no caller waits. */
+  #turn: Promise<void> | null = null;
   #pauses = 0;
   #clockReads = { step: 0, count: 0 };
   #endPause = (): void => {};
 
-  constructor(id: number, loop: EventLoop, random: Random, clock: ClockFault) {
+  constructor(id: number, loop: EventLoop, random: Random, clock: ClockFault, yields = 0) {
+    this.yields = yields;
     this.id = id;
     this.#loop = loop;
     this.#clock = clock;
@@ -67,6 +72,7 @@ export class ServerProcess {
     const own = random.fork();
     const tokens = random.fork();
     const digits = random.fork();
+    const turns = random.fork();
     const ulid = monotonicFactory(() => digits.next());
     this.environment = {
       now: steadyClock(wall, () => this.#monotonic(), uptime),
@@ -85,7 +91,21 @@ export class ServerProcess {
         return this.#timer(delayMs / (1 + clock.drift), mayBeEarly, call);
       },
       soon: (call) => void this.after(turnMs, call),
+      yieldToEventLoop: () => {
+        if (this.yields === 0) return null;
+        if (this.#turn === null && turns.chance(this.yields)) this.#turn = this.#turnAfter(turnMs);
+        return this.#turn;
+      },
     };
+  }
+
+  #turnAfter(ms: number): Promise<void> {
+    return new Promise((resolve) => {
+      this.after(ms, () => {
+        this.#turn = null;
+        resolve();
+      });
+    });
   }
 
   get #isCatchingUp(): boolean {

@@ -99,12 +99,12 @@ export class Servers {
 
   /** Creates a process with a random clock error. It does not start the queue in that process. */
   spawn(): ServerProcess {
-    const { aheadMs, drift, jumpEveryMs, keyspaceFaults, store } = this.#context.scenario;
+    const { aheadMs, drift, jumpEveryMs, keyspaceFaults, store, yields } = this.#context.scenario;
     const sign = (): number => this.#random.pick([-1, 0, 1]);
     // On Cassandra, a server follows the clock of the database.
     const mayJump = store === 'sqlite' ? jumpEveryMs > 0 : keyspaceFaults.includes('database clock');
     const clock = { ahead: sign() * aheadMs, drift: store === 'sqlite' ? drift : sign() * drift, mayJump };
-    this.#all.push(new ServerProcess(this.#all.length + 1, this.#loop, this.#random.fork(), clock));
+    this.#all.push(new ServerProcess(this.#all.length + 1, this.#loop, this.#random.fork(), clock, yields));
     return this.#all.at(-1)!;
   }
 

@@ -106,8 +106,10 @@ export class SingleServerDeployment implements Deployment {
     // Skip the check during a purge, because a fresh server would finish the purge first.
     const rows = this.#database.tables.page('topic', null, Number.POSITIVE_INFINITY) as readonly TopicRow[];
     if (rows.some(({ purging }) => purging === 1)) return [];
-    const { segmentSize } = this.#scenario;
+    const { segmentSize, yields } = this.#scenario;
+    // The comparison needs time to stand still.
     store.isInstant = true;
+    process.yields = 0;
     try {
       // Repeats the comparison if a task changed meanwhile, which makes the copy stale. That can happen once per topic:
       // a query loads an evicted topic with a due task, and a waiting worker leases that task.
@@ -118,6 +120,7 @@ export class SingleServerDeployment implements Deployment {
       }
     } finally {
       store.isInstant = false;
+      process.yields = yields;
     }
   }
 
