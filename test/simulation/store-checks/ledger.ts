@@ -27,6 +27,8 @@ import { isLive } from './rows.ts';
  * task and delete it. That looks like the deletion of a live task, so `follow` tolerates it shortly after a stall.
  */
 const RETENTION_MS = 300_000;
+/** The gap in a journal that counts as a stall. It is the shortest suspension, because several in a row add up. */
+const STALL_MS = 100_000;
 const ALL = Number.POSITIVE_INFINITY;
 
 type RowWrite = Exclude<Write, { readonly kind: 'trimmed' }>;
@@ -48,7 +50,7 @@ export class Ledger {
   readonly #times = new Map<string, number>();
   /** The names of all large content that a durable row has referred to. */
   readonly #committedChunks = new Set<string>();
-  /** The time of each journal's last write. `stalledAt` is the end of its last gap of over `RETENTION_MS / 2`. */
+  /** The time of each journal's last write. `stalledAt` is the end of its last gap of over `STALL_MS`. */
   readonly #journals = new Map<string, { readonly writtenAt: number; readonly stalledAt: number }>();
 
   /** @param onMoved runs when a shard gets another owner */
@@ -70,7 +72,7 @@ export class Ledger {
     if (table !== JOURNAL) return [];
     const [{ server, revision }, body] = puts as [{ server: string; revision: number }, Cells?];
     const { writtenAt, stalledAt } = this.#journals.get(server) ?? { writtenAt: now, stalledAt: 0 };
-    this.#journals.set(server, { writtenAt: now, stalledAt: now - writtenAt > RETENTION_MS / 2 ? now : stalledAt });
+    this.#journals.set(server, { writtenAt: now, stalledAt: now - writtenAt > STALL_MS ? now : stalledAt });
     if (body === undefined) return [];
     // Keeps only the new writes. A record also repeats older writes that have not reached the tables yet.
     const writes = fromRecord(body.record as string).filter(({ time }) => time >= revision - 1);
