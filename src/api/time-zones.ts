@@ -69,7 +69,10 @@ export function inTimeZone(local: Timetable, timeZone: string, horizonMs: number
 export function onceInTimeZone(local: Timetable, timeZone: string): Timetable {
   const format = formats.get(timeZone)!;
 
-  /** The highest wall-clock time reached by `at`. When an hour repeats, that is the hour's last second. */
+  /**
+   * Returns the latest local time that the zone's clock has shown up to the instant `at`. After the clock is set back,
+   * the result stays at the last second before the change, until the clock catches up.
+   */
   const latestAt = (at: number): number => {
     const [earlier, offset] = [offsetAt(format, at - DAY_MS), offsetAt(format, at)];
     if (earlier <= offset) return at + offset;

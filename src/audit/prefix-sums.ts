@@ -25,11 +25,14 @@ export const emptySums = (prefix: string, shard: number): Draft => ({
 });
 
 /**
- * Yields each row that disagrees with the checkpoints, and its correction. The caller may commit each correction before
- * it asks for the next.
- * @param onLog called for each checkpoint that is read, in each pass
+ * Yields each `prefix_count` row that is missing or disagrees with the checkpoints, and its correction. The caller may
+ * commit each correction before it asks for the next.
+ *
+ * If the sums do not fit into memory, the function splits the prefixes into hash buckets. It then scans all checkpoints
+ * again for each bucket.
+ * @param onLog called each time a scan reads a checkpoint
  * @param part the bucket that this call checks
- * @param parts the number of buckets that the prefixes are hashed into
+ * @param parts the number of buckets
  */
 export async function* wrongSums(
   store: AuditableStore,

@@ -145,7 +145,8 @@ export class Operations {
 
   /**
    * Runs a waiting `task` or `drained` call as a series of polls, so that many such calls can share a few connections.
-   * @returns null if the call does not wait, or if its time is invalid, such as -1. The queue then validates it
+   * @returns null if the call does not wait, or if its `waitMs` or `timeoutMs` is invalid, such as -1. The client then
+   *   sends the call as usual, and the queue validates it
    */
   #wait(name: ClientOperation, args: readonly unknown[]): Promise<unknown> | null {
     const queue = this.#context.backend as HttpQueue;

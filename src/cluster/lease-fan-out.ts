@@ -158,7 +158,8 @@ export class LeaseFanOut {
       // After an error, the wait is short, so that the next round retries the failed sources.
       const ms = errors.size > 0 ? Math.min(leftMs, PEER_TIMEOUT_MS) : leftMs;
       const tasks = await this.#wait(healthy, selection, { ...immediate, waitMs: ms }, signal);
-      // A stopping server begins no further round, because it could exit before it has passed the tasks on.
+      // Returns even without tasks if the call was aborted or this server is stopping (`isOver`). A stopping server
+      // must not lease again, because it could exit before the worker gets the tasks.
       if (tasks.length > 0 || leftMs === 0 || isOver()) return tasks;
     }
   }

@@ -79,7 +79,10 @@ export function fromWire(bytes: Uint8Array): unknown {
   return root[0];
 }
 
-/** Builds an empty placeholder for a Map, a Blob or the like. The owner refuses it by its `Symbol.toStringTag`. */
+/**
+ * Builds an empty stand-in for a value that JSON cannot encode, such as a Map or a Blob. The stand-in has the same
+ * `Symbol.toStringTag`. So validation on the topic's owner refuses it, as it would refuse the original value.
+ */
 const emptyWithTag = (tag: string): object => Object.create({ [Symbol.toStringTag]: tag });
 
 function kindOf(value: unknown): string {

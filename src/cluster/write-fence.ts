@@ -42,7 +42,10 @@ export class WriteFence {
    */
   readonly #id: string;
   #epoch = 0;
-  /** The highest floor (lowest accepted epoch) evicted from `#floors`. It applies to all API keys. */
+  /**
+   * The minimum epoch for the writes of all API keys. When `#floors` evicts a key, this value rises to that key's floor
+   * if it was lower. So peers still refuse the key's late writes.
+   */
   #commonFloor = 0;
   readonly #floors = new LRUCache<string, number>({
     max: KNOBS.fencedKeys,

@@ -56,8 +56,8 @@ async function* rowsOf({ source }: Route, table: Scanned, from: object | null): 
 }
 
 /**
- * Yields each converted row as a separate item. One item for all shards might not fit into a commit, because a
- * producer's receipt takes up to 70 KB in each shard.
+ * Converts a table's rows for the target's shards, and yields one item for each resulting row. An item must fit into
+ * one commit. A producer has a row of up to 70 KB in each shard, so all its rows together might not fit.
  */
 async function* reshardedItems(
   route: Route,

@@ -132,14 +132,20 @@ export const KNOBS = {
   topicsPerLease: 32,
   /** Roughly how many topics a lease call tries before it gives up looking for a task to prefetch. */
   skippedTopics: 1_000,
-  /** The maximum number of parked topics whose tasks a server counts for a peer. Each may have to be loaded first. */
+  /**
+   * A peer can ask this server how many tasks are ready. The server counts the tasks of at most this many parked topics
+   * (per tier, for a lease by priority), because it may have to load each topic first.
+   */
   reportedTopics: 16,
   /**
    * The longest back-off for which a retry stays in its row. A longer one makes it a delayed task, because an open task
    * blocks the completion cursor.
    */
   backoffInPlaceMs: 3_600_000,
-  /** Roughly how many handed-over topics one `ReadyTopics.first` removes before it returns a partial result. */
+  /**
+   * Limits the cleanup in one call of `ReadyTopics.first`, which removes topics whose shard has moved to another
+   * server. After roughly this many topics, the call stops, and may return fewer topics than requested.
+   */
   handedOverTopics: 4_000,
   /**
    * The size of the feeder's cache of call counters. Lease calls for the same topics and tiers share a counter. The
@@ -192,8 +198,8 @@ export const KNOBS = {
    */
   lookaheadTopics: 50,
   /**
-   * The completion scanner's maximum reads between the cursors of one log in a pass. So a long log cannot stall the
-   * pass.
+   * How many ranges of tasks the completion scanner reads at most when it visits a log. The limit keeps a long log from
+   * delaying the scan of other logs.
    */
   scannerReadsPerLog: 5,
   /** The number of topics, or schedules, for which one service works at once. */

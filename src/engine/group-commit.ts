@@ -45,8 +45,9 @@ interface CommitEvents {
   beforeSend(): void;
   /**
    * Runs when a commit is durable.
-   * @param wasLate whether the store counted as down until now
-   * @param hasWritten false for an empty commit to a local store, which succeeds even on a full disk
+   * @param wasLate true if the commit took longer than `STORE_LATE_MS`, so that the remote store was presumed down
+   * @param hasWritten whether the commit proves that the store accepts writes. An empty commit to a local store does
+   *   not, because it succeeds even on a full disk
    */
   durable(wasLate: boolean, hasWritten: boolean): void;
   rolledBack(error: unknown, wasLate: boolean): void;

@@ -60,8 +60,9 @@ export interface ActiveInput<R = unknown> {
    */
   suspectedFault: string | null;
   /**
-   * Faults that affect only single records: `write` succeeded again after such a record was rejected. The worker
-   * rejects further records with these faults without a retry.
+   * The kinds of error that are known to come from bad records, not from an outage. The worker rejects a record with
+   * such an error without a retry. `noteProgress` adds a kind once `write` succeeds again after the rejection. For a
+   * foreign key violation, it does not wait for that success.
    */
   readonly recordFaults: string[];
   /** The time of the first failure since the last progress, on the monotonic clock. Null: no failure. */

@@ -156,8 +156,9 @@ export class Pipeline<R = any, T = unknown, Q = never> {
   }
 
   /**
-   * Reads inputs without a message, for example all objects of `{ bucket, prefix }` with `s3Objects`. It skips finished
-   * inputs. So it is safe to repeat, even while the pipeline runs.
+   * Lists existing inputs and ingests them, without waiting for notifications from the queue. For example, `s3Objects`
+   * lists all objects under `{ bucket, prefix }`. A backfill skips finished inputs, so it is safe to repeat, even while
+   * the pipeline runs.
    */
   async backfill(request: Q): Promise<Ingested> {
     const reader = this.#reader;

@@ -189,8 +189,8 @@ export type Readable =
   /** The database does not know the input. The first worker to commit owns it. */
   | { readonly is: 'new' }
   /**
-   * The worker owns the input, and continues at `position`. `failingMs` says how long the input has been failing there,
-   * including the time since its release (see `Move.failingMs`).
+   * The worker owns the input, and continues at `position`. `failingMs` is the time since the first failure at that
+   * position. It includes the time during which no worker owned the input (see `Move.failingMs`).
    */
   | { readonly is: 'mine'; readonly position: string | null; readonly failingMs?: number };
 

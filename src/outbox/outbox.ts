@@ -96,9 +96,11 @@ export class Outbox<T, W = unknown> {
    * stores the task's result. If the worker dies before its ack and the task is redelivered, the wrapper returns the
    * stored result without running the handler. The transaction refuses all calls after the handler has ended.
    *
-   * The transaction is rolled back if the handler calls `fail`, `release` or `snooze`, or if the task's signal is
-   * aborted. `success` and `saveProgress` throw. Use only one `once` wrapper for each task. If a second wrapper gets a
-   * task that the first has completed in this delivery, it throws without running its handler.
+   * The wrapper rolls the transaction back if the handler calls `task.fail`, `task.release` or `task.snooze`, or if the
+   * task's signal is aborted. Inside the handler, `task.success` and `task.saveProgress` throw.
+   *
+   * Pass each task to only one `once` wrapper. Within one delivery, a second wrapper throws after the first has
+   * completed the task. The second handler does not run.
    *
    *     await client.subscriber('orders/*').run(outbox.once(async (task, transaction) => { … }));
    */

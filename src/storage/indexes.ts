@@ -22,7 +22,10 @@ export const lanesIn = (bits: number): readonly number[] =>
 
 export interface ActiveEntry {
   readonly topic: string;
-  /** When the log entered its lane. 0: the read was cut off within this topic, which may have no entry. */
+  /**
+   * When the log entered its lane. 0 marks a placeholder: the page ended at a deletion marker of this topic. The topic
+   * may still have a live entry beyond the page limit, so the read reports it as active.
+   */
   readonly listedAt: number;
 }
 

@@ -1,4 +1,7 @@
-/** Services skip a topic whose load is slow. They must not skip it for ever, although each load ends with its eviction. */
+/**
+ * Services skip a topic that loads slowly. These tests check that the topic does not starve, even if the cache evicts
+ * it as soon as each load ends.
+ */
 import { expect, test, vi } from 'vitest';
 import type { Queue } from '../../src/api/queue.ts';
 import type { Knobs } from '../../src/core/knobs.ts';

@@ -131,7 +131,8 @@ function numberOf(text: string, type: SqliteType): bigint | number {
   if (!isReal && number.length <= 20 && isInteger(number) && BigInt.asIntN(64, BigInt(number)) === BigInt(number))
     return BigInt(number);
   const float = Number(number);
-  // Numeric columns other than REAL convert a whole float to an integer. This detects if that would change its digits.
+  // SQLite stores a float without a fraction as an integer, except in a REAL column. Above 2^53, that integer can have
+  // other digits than the float's decimal text. `changes` detects this case.
   const changes = !isReal && Number.isInteger(float) && Math.abs(float) < 2 ** 63 && `${BigInt(float)}` !== `${float}`;
   if (!changes && (isReal ? fitsFloat : keepsDigits)(number.replace(/^\+/, ''))) return float;
   throw new UnrecoverableError(`SQLite would round ${show(text)}; use a column of the type TEXT`);

@@ -76,9 +76,9 @@ const isFinished = ({ completionCursor, nextId }: PriorityCursors): boolean => c
 const overtaken = ({ lag, openCount }: PriorityCursors): number => lag - openCount;
 
 /**
- * Draws a log as a bar, with its tasks in the order of their ids. The total width of each colour is exact, but not
- * every position is. The server lists only the ids of the first open tasks, so the other tasks of each state are drawn
- * as one block.
+ * Draws a log as a bar, with its tasks in id order. The server lists the ids of only the first open tasks, and the bar
+ * shows these at their exact positions. The remaining open tasks form one block, and the ready tasks form another. Each
+ * block has the exact width, but only an approximate position.
  * @param scale the number of ids that fills the whole width
  */
 function Bar({ of, scale }: { readonly of: PriorityCursors; readonly scale: number }) {

@@ -34,8 +34,8 @@ type Check = () => Promise<readonly string[]>;
 type Lock = (check: Check) => Check;
 
 /**
- * A container for live content above a task table. While tasks are selected, it keeps the table from moving on screen.
- * The container then never shrinks, and scrolls the page to offset its own growth.
+ * Wraps live content above a task table, so that the table stays in place while tasks are selected. If the content
+ * shrinks, the wrapper keeps its height. If the content grows, the wrapper scrolls the page by the same amount.
  */
 export function AboveTasks({ children }: { readonly children: ComponentChildren }) {
   const box = useRef<HTMLDivElement>(null);

@@ -283,7 +283,7 @@ function takeInRounds(engine: Engine, call: Call, width: number): boolean {
   return topics.length === width;
 }
 
-/** The turns that one topic has used in a round. */
+/** The result of serving one topic in the weighted round robin. `turns` can span several rounds. */
 interface Served {
   readonly share: Share;
   readonly turns: number;

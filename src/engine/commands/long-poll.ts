@@ -50,7 +50,7 @@ type PollState =
   | { readonly name: 'committing'; readonly tasks: readonly Grant[]; readonly durable: Promise<void> }
   | { readonly name: 'answered'; readonly tasks: readonly Grant[] };
 
-/** Whether a call has no tasks yet, and will decide again without a wake-up. */
+/** Whether the long poll has no tasks yet, but will finish or repeat its attempt to lease without being woken. */
 const isUndecided = (state: PollState): boolean =>
   state.name === 'leasing' || (state.name === 'committing' && state.tasks.length === 0);
 

@@ -251,7 +251,8 @@ export class Feeder {
   /** Whether a feed has finished its search without finding this log's ready tasks. Used to detect lost wake-ups. */
   hasPassedOver(topic: string, { tier, ready, lane }: Pick<Log, 'tier' | 'ready' | 'lane'>, shard: number): boolean {
     if (tier >= TIERS || ready <= 0 || lane === null || this.#engine.scheduler.isBackingOff(topic)) return false;
-    // Feeds skip the shards in `shards.loaded`, which should have no parked topics. So no feed will find this log.
+    // In a fully loaded shard, all active topics should be in memory, so feeds do not search its index. No feed will
+    // find a parked log there.
     if (this.#engine.shards.loaded.has(shard)) return true;
     return this.#feeds
       .of(topic)

@@ -87,7 +87,10 @@ export class Feed {
     this.#lanes = tierBits(tiers);
   }
 
-  /** Whether each leasable topic of a shard is already among the ready topics or in the line. */
+  /**
+   * Whether this feed has no more topics to find in a shard. Each leasable topic is then already in the scheduler's
+   * ready topics, or in the feed's FIFO queue (`line`).
+   */
   isCompleteIn(shard: number): boolean {
     const { shards, state } = this.#engine;
     if (shards.loaded.has(shard) || this.#rounds.get(shard)?.isComplete) return true;

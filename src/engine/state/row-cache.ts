@@ -125,8 +125,9 @@ export class RowCache {
   }
 
   /**
-   * Removes rows that equal their stored version from `#dirty`. Call it after a rollback, which adds rows to `#dirty`
-   * in reverse order. If they stayed, the next commit would list new changes of these rows in that wrong order.
+   * Removes the rows that a rollback has restored to their stored version from `#dirty`. Call it after each rollback.
+   * A commit lists its changes in the order of `#dirty`, but a rollback appends rows in reverse order. Without this
+   * cleanup, the next commit would list new changes to these rows in that reverse order.
    */
   cleanRestored(): void {
     for (const cached of this.#dirty) cached.isDirty = cached.row !== cached.stored;

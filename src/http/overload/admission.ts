@@ -298,7 +298,10 @@ export class Admission {
     return null;
   }
 
-  /** Charges a key with prefixes for the time to serialize the objects, arrays and fields of a large answer. */
+  /**
+   * Charges a tenant (an API key with prefixes) for the time to serialize a large answer. The cost is estimated from
+   * the number of objects, arrays and fields.
+   */
   serialized(json: string): void {
     if (!this.#account.key?.prefixes || json.length <= FREE_PARSING_BYTES) return;
     const parts = countOf(json, '{') + countOf(json, '[') + countOf(json, '":');

@@ -310,8 +310,8 @@ export class Budgets {
   async returning(leases: number, release: () => Promise<unknown>): Promise<void> {
     const held = this.#leasedCount();
     const released = release();
-    // `release()` may have ended some leases synchronously, which has already lowered `#leasedCount`. Only the rest go
-    // into `#returning`, so that `#tasks` subtracts each lease once.
+    // `#tasks` subtracts `#returning` from `#leasedCount()`. Leases that `release()` has ended synchronously are
+    // already missing from that count. Adding them to `#returning` would subtract them twice.
     const pending = Math.max(0, leases - (held - this.#leasedCount()));
     this.#returning += pending;
     await released.finally(() => {

@@ -194,7 +194,10 @@ export class KeyScheduler {
       : max;
   }
 
-  /** Runs `work`, and charges a key for all time until the next wait for I/O. @returns that time in milliseconds */
+  /**
+   * Runs `work` and the promise callbacks that follow it without I/O. Charges their CPU time to the API key.
+   * @returns that CPU time in milliseconds, at most the elapsed time
+   */
   async #chargeUntilWait(account: Account, work: () => void): Promise<number> {
     const endBurst = startBurst();
     this.#inSlice = account;

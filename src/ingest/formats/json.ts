@@ -1,6 +1,6 @@
 /**
- * Parses JSON in which line breaks do not delimit the records. A record is a top-level value, or an element of an
- * array. The format parses an array of records one element at a time.
+ * Parses JSON files whose records are not delimited by line breaks. By default, each top-level value is a record. With
+ * the option `array`, each element of an array is a record, and the parser reads one element at a time.
  */
 import { invalid, show, textOfError } from '../../core/errors.ts';
 import { checkFields } from '../../core/fields.ts';

@@ -23,7 +23,7 @@ export class FileGuard {
   readonly #store: GuardedStore;
   #timer: NodeJS.Timeout | undefined;
   #wasInPlace = true;
-  /** Whether the guard has tried to complete the file since it was moved. */
+  /** Whether the guard has tried a WAL checkpoint since the database file left its path. */
   #hasCheckpointed = false;
 
   constructor(file: OpenFile, path: string, log: GuardLog | undefined, store: GuardedStore) {

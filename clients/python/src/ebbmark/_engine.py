@@ -106,7 +106,8 @@ class Engine:
             except BaseException:
                 if self.loop.is_closed():
                     raise ClientClosedError from None  # The event loop is closed because the interpreter is exiting.
-                # A signal handler has raised, as on Ctrl-C. Wakes again: with `_is_woken` set, no later call would.
+                # A signal handler raised an exception, as on Ctrl-C, so `_work_off` may not be scheduled. Schedules it
+                # again, because `_is_woken` is already set, and later calls of `wake` would do nothing.
                 self.loop.call_soon_threadsafe(self._work_off)
                 raise
 

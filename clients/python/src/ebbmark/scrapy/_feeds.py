@@ -74,8 +74,8 @@ class Feeds:
         for exporter in self._exporters:
             if len(exporter.slots) < len(exporter.feeds):  # pyright: ignore[reportUnknownMemberType, reportUnknownArgumentType]
                 raise OSError("Scrapy could not open the feed; its log above says why")
-            # Copies the slots (Scrapy's open feed files) first: the item that fills a batch replaces its slot.
-            # The old file still needs a flush, because before 2.18, Scrapy closes it only at the end.
+            # A slot is an open feed file. When an item fills a batch, `item_scraped` replaces that slot with a new one.
+            # The copy keeps the old slot for the flush below. Scrapy before 2.18 closes it only when the crawl ends.
             slots = list(exporter.slots)
             exporter.item_scraped(item, self._spider)
             for slot in slots:

@@ -76,7 +76,10 @@ class Prefetcher:
         self._adding: dict[int, Future[wire.Enqueued]] = {}
         """Publishes on their way, by their number, the oldest first."""
         self._done: deque[tuple[int, Lease]] = deque()
-        """Finished requests that wait for their settlement, each with the value of `_added` when it finished."""
+        """Finished requests that are not settled yet, as (number of the latest publish when it finished, lease).
+
+        `_settle` settles a request only after all publishes up to that number have been answered.
+        """
         self._is_watching = False
         self._changes = 0
 
@@ -207,7 +210,8 @@ class Prefetcher:
                 is_drained = await self._frontier.is_drained(_WAIT_SECONDS)
                 if is_drained and is_quiet and changes == self._changes:
                     break
-                # Skips the pause if the answer was "drained" but stale, as happens at the end of most crawls.
+                # A "drained" answer gets here only if it may be stale, which is common at the end of a crawl. The loop
+                # then asks again without a pause, unless a publish is still in flight.
                 if not is_drained or self._adding:
                     await asyncio.sleep(_PAUSE_SECONDS)
             self.is_drained = True
