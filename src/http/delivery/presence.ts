@@ -1,9 +1,9 @@
 /**
- * Presence is a request that a worker keeps open while it runs. So the server can end the worker's leases soon after it
- * dies.
+ * Presence is a request that a worker keeps open while it runs. If the worker dies, the connection breaks. So the
+ * server notices the death without waiting for the worker's leases to expire.
  *
- * If the connection breaks and the worker does not reconnect to any server in time, the server ends the worker's
- * leases. A stopping server ends no leases, because the worker may still be alive.
+ * If the worker does not reconnect to any server in time, the server ends the worker's leases. A stopping server ends
+ * no leases, because the worker may still be alive.
  */
 import { once } from 'node:events';
 import type { OutgoingHttpHeaders } from 'node:http';
@@ -92,8 +92,10 @@ export class Presence {
       if (!isPresent(this.#present, entryOf(account, worker))) await queue.endLeases(worker);
     };
     const failed = (error: unknown): void => {
-      this.#log?.warn({ err: error, worker }, 'failed to end the leases of a disconnected worker; will retry');
-      if (2 * ms < LEASE_MS.max) this.#awaitReturn(account, queue, worker, Math.max(RETRY_MS, 2 * ms));
+      const willRetry = 2 * ms < LEASE_MS.max;
+      const next = willRetry ? 'will retry' : 'they will run out';
+      this.#log?.warn({ err: error, worker }, `failed to end the leases of a disconnected worker; ${next}`);
+      if (willRetry) this.#awaitReturn(account, queue, worker, Math.max(RETRY_MS, 2 * ms));
     };
     const timer = setTimeout(() => {
       absences.last = absences.last.then(endLeases).catch(failed);
