@@ -102,7 +102,7 @@ export class FailureDetector {
 
   /**
    * Updates `alive` from a fresh read of the journals' revisions.
-   * @returns whether a suspect peer has recovered
+   * @returns whether a peer that lease calls were skipping (`isSuspect`) has recovered
    */
   async observe(servers: readonly Server[]): Promise<boolean> {
     const now = this.#env.monotonic();

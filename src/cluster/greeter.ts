@@ -25,8 +25,8 @@ type Reply = readonly string[] | null;
  */
 const MISSED_MS = 30_000;
 /**
- * A server that has joined by majority vote does not withdraw for this long. The other voters need that time to join,
- * and the unreachable members need it to notice that they are cut off.
+ * A server that has joined by majority vote does not withdraw (give its shards away) for this long, despite cut links.
+ * The other voters need that time to join, and the unreachable servers to notice that they are cut off.
  */
 const SETTLING_MS = 25_000;
 /**

@@ -98,7 +98,8 @@ export class HttpTransport implements PeerTransport {
       bodyTimeout: 0,
     };
     // Long polls get an unbounded pool, because one API key could fill a bounded pool and block all other keys. The
-    // limit on client requests already caps their number, and `KNOBS.idleSelections` caps the idle watches.
+    // limit on client requests already caps their number. `KNOBS.idleSelections` caps the polls for ready tasks that
+    // stay open between lease calls.
     const isLongPoll = isPeerMethod(method) && PEER_METHODS[method].waits !== undefined;
     const pool = isLongPoll ? unboundedPool(origin, options) : boundedPool(options);
     this.#pools.set(name, byMethod.set(key, pool));

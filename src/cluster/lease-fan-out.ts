@@ -45,11 +45,11 @@ export interface LeaseHere {
 }
 
 /**
- * A call that waits at least this long relies on the watches (long polls at peers) to report tasks. A shorter call asks
- * all peers before it returns empty, because a report can be some hundred milliseconds late.
+ * A call that waits at least this long relies on the watches (long polls at peers) to report tasks. A call with a
+ * shorter wait asks all peers before it returns empty, because a report can be some hundred milliseconds late.
  */
 const TRUSTED_WAIT_MS = 1_000;
-/** A call that already has tasks asks further servers for at most this fraction of the tasks' lease time. */
+/** A call that already has tasks spends at most this fraction of their lease time on asking further servers. */
 const FAN_OUT_SHARE = 0.25;
 /** The `Source.name` of the local server. */
 const HERE = '';
@@ -62,14 +62,14 @@ type Env = Pick<Environment, 'now' | 'monotonic' | 'timer' | 'random'>;
  */
 type Ring = readonly (Source | null)[];
 
-/** One pass of a call over its sources. */
+/** One pass of a lease call over the servers that may have tasks for it. */
 interface Round {
   /** Identifies the call's topics and priorities. Calls with the same value share an entry in `#rotations`. */
   readonly selection: string;
   /** The tier that a call with `order: 'priority'` is leasing from. Servers take turns separately per tier (Q8). */
   tier?: number;
   readonly tasks: LeasedTask[];
-  /** The errors of sources, by their names. */
+  /** The errors of the servers that have failed in this pass, by server name. */
   readonly errors: Map<string, unknown>;
   /** When the call must answer, by the monotonic clock. Null: it has no tasks yet. */
   answerBy: number | null;
@@ -98,7 +98,10 @@ export class LeaseFanOut {
   #newRotations = 0;
   /** Counts the calls of `changed`, so that a lease call can detect a change of owners during its round. */
   #changes = 0;
-  /** The heap size of the tasks that calls hold while they ask a further server. `#takeFrom` limits it (Q10). */
+  /**
+   * The total heap size of the tasks that lease calls hold while they wait for more tasks from another server. Above a
+   * limit, `#takeFrom` makes a call with large tasks answer at once (Q10).
+   */
   #heldBytes = 0;
 
   /** @param sourcesOf returns the owners of a request's topics */
@@ -181,8 +184,8 @@ export class LeaseFanOut {
     let order = this.#rotate(round, sources);
     while (order.length > 0 && !(await this.#takeFrom(round, order[0]!, request))) {
       const rest = order.slice(1);
-      // The first server with tasks uses a turn of its own. Otherwise it would also get those of the empty ones before
-      // it.
+      // While the call has no task, advances the rotation past each server that it asks. Otherwise a server that
+      // follows empty servers would get their turns as well as its own.
       const unasked = sources.map((source) => rest.find((other) => other === source) ?? null);
       order = round.tasks.length > 0 ? rest : this.#rotate(round, unasked);
     }
@@ -208,7 +211,8 @@ export class LeaseFanOut {
     for (let tier = TIERS - 1; tier >= 0; tier--) {
       round.tier = tier;
       const withTasks = sources.map((source, index) => (ready[index]![tier] ? source : null));
-      // Asks for the higher tiers too. A limit may have hidden a topic from the counts, and allow a lease by now (Q7).
+      // Asks for the higher tiers too, to keep the priority order (Q7). The counts may omit a topic that was at its
+      // rate or concurrency limit, and that topic may allow a lease by now.
       const fromTier = { ...request, priorities: (request.priorities ?? ALL_TIERS).filter((other) => other >= tier) };
       const expected = ready.reduce((sum, counts) => sum + (counts[tier] ?? 0), round.tasks.length);
       for (const source of this.#rotate(round, withTasks)) {
@@ -220,13 +224,12 @@ export class LeaseFanOut {
         if (await this.#takeFrom(round, source, fromTier)) return;
         if (round.tasks.length > before) leasedFrom.add(source);
       }
-      // Stops if the servers gave fewer tasks than they counted, so that lower tiers do not overtake the rest. A server
-      // may decline a task that is too large or must not be prefetched.
+      // Stops if the servers gave fewer tasks than they counted, so that lower tiers do not overtake the tasks that
+      // remain in this tier. A server may withhold a task that is too large or must not be prefetched.
       // A call that has no task yet goes on, unless it only prefetches.
       if (round.tasks.length < expected && (round.tasks.length > 0 || isPrefetchOnly(request))) return;
-      // Stops if a server has not counted its tasks below this tier, because its count had reached `max`. Going on
-      // could skip those tasks and break the priority order.
-      // If the call has no task yet, starts again with fresh counts of the lower tiers.
+      // A server stops counting at `max` tasks. If one stopped in this tier, its lower tiers are unknown, and going on
+      // could break the priority order. So the call returns its tasks. If it has none, it counts the lower tiers anew.
       if (!cutOffAt.includes(tier)) continue;
       const priorities = (request.priorities ?? ALL_TIERS).filter((other) => other < tier);
       if (round.tasks.length > 0 || priorities.length === 0) return;
@@ -237,7 +240,7 @@ export class LeaseFanOut {
     }
   }
 
-  /** Adds the tasks or the error of one source to a round. @returns whether the round is over */
+  /** Leases from one server, and adds its tasks or its error to `round`. @returns whether to ask no more servers */
   async #takeFrom(round: Round, source: Source, request: LeaseRequest): Promise<boolean> {
     const env = this.#env;
     const { max = 1 } = request;
@@ -297,7 +300,7 @@ export class LeaseFanOut {
     this.#rotations.set(rotationOf(round), Math.floor(this.#env.random() * 2 ** 30));
   }
 
-  /** Long-polls the local engine, if it is a source. Ends early when a peer reports ready tasks. */
+  /** Waits for tasks, with a long poll at the local engine if `isHere`. Ends early when a peer reports ready tasks. */
   async #wait(
     { isHere, others }: Sources,
     selection: Selection,
@@ -346,7 +349,8 @@ const rotationOf = ({ selection, tier }: Round): string => `${selection}${tier ?
 const countOf = ({ isHere, others }: Sources): number => Number(isHere) + others.length;
 
 /**
- * Returns null if the watch reports no ready task. Otherwise wraps the source, so that its answers update the watch.
+ * Returns null if the peer has no ready task, according to `watch` (a long poll at that peer). Otherwise wraps
+ * `source`, so that the peer's answers update the watch.
  */
 function unlessQuiet(source: Source, watch: Watch): Source | null {
   if (watch.isQuiet) return null;

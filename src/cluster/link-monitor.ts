@@ -19,7 +19,10 @@ import { PEER_TIMEOUT_MS, type Peer, type Peers, PeerUnreachableError, SLOW_PEER
 const CUT_MS = 8_000;
 /** The minimum number of failed pings for a cut. A pause of this server alone can make one or two fail. */
 const CUT_PINGS = 3;
-/** After a link has failed for this long, the server with the higher name withdraws, even if it is in a majority. */
+/**
+ * After a link between two servers has failed for this long, the server whose name sorts last gives its shards away. It
+ * does so even if it reaches a majority of the servers.
+ */
 const STALEMATE_MS = 20_000;
 
 interface Link {

@@ -170,7 +170,8 @@ export class Membership {
 
   /** Replaces the session after its journal was closed. */
   async #rejoin(members: ShardManager): Promise<void> {
-    // Acts only for the current session. If `members` is still starting, its next heartbeat calls `#rejoin` again.
+    // Ignores a shard manager that is not the current session's. If it belongs to a session that is still starting, its
+    // next heartbeat calls `#rejoin` again.
     if (members !== this.session?.members || this.isStopped) return;
     const { keyspace, queue } = this.session;
     this.#isRejoining = true;

@@ -13,7 +13,10 @@ export const PEER_TIMEOUT_MS = 2_000;
 /** The time-out of an RPC that tests a peer. It is long, so that an overloaded peer does not seem unreachable. */
 export const SLOW_PEER_MS = 6_000;
 
-/** The parsing of a larger answer waits for its API key's time slice, so one key cannot take all CPU time (Q10). */
+/**
+ * A peer's answer above this size is parsed only in a time slice of the call's API key, so that one key cannot take all
+ * CPU time (Q10).
+ */
 const SMALL_ANSWER_BYTES = 8 * 1024;
 
 /** An RPC got no valid response. */
@@ -31,13 +34,16 @@ export class PeerUnreachableError extends Error {
 /** The abort reason for an RPC whose answer is lost. Metrics count it as an error, unlike a normal cancellation. */
 export const LOST = new Error('the answer is lost');
 
-/** The fields of a server that an RPC needs. Only a write needs the `term` (`write-fence.ts`). */
+/**
+ * The fields of a server that an RPC needs. `term` is the highest version of the server's rows in the table `shard`.
+ * The server uses it to refuse a write that arrives late (`write-fence.ts`).
+ */
 export type Peer = Pick<Server, 'name' | 'address' | 'secret'> & { readonly term?: number };
 
 export interface PeerRequest {
   readonly peer: Peer & { readonly address: string };
   readonly method: string;
-  /** The name of the connection pool. Each method has its own. */
+  /** The name of the connection pool: the method that the RPC runs (`targetOf`). Each method has its own pool. */
   readonly pool: string;
   /** The API key that the request is charged to. Null: the call is internal, or the server requires no keys. */
   readonly key: ForwardingKey | null;
@@ -142,7 +148,7 @@ export class Peers {
   }
 }
 
-/** The shared reason of all aborts. The default reason would capture a stack trace for each long poll that ends. */
+/** The reason for aborting any RPC. It is shared, because the default reason captures a stack trace each time. */
 const ABORTED = new Error('the call has ended');
 
 interface Problem {

@@ -56,7 +56,7 @@ export const isWrite = (name: string): boolean => isPeerMethod(name) && PEER_MET
 /** Whether an RPC is an operation that only reads. Its answer can be dropped without harm. */
 export const isQuery = (name: string): boolean => isPeerMethod(name) && PEER_METHODS[name].writes === false;
 
-/** The method that an RPC runs. The RPC `share` takes the method as its first argument. */
+/** The method that an RPC runs. The RPC `share` is a wrapper (`Router.share`): its first argument is the method. */
 export const targetOf = (method: string, args: readonly unknown[]): string =>
   method === 'share' ? String(args[0]) : method;
 

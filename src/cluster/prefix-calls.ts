@@ -30,7 +30,8 @@ export function prefixCalls(self: Membership, router: Router): PrefixCalls {
    */
   async function broadcast(prefix: string): Promise<void> {
     const rows = await router.of(null, 'prefix', [prefix]);
-    // The prefix cleaner has removed the row. Owners may still have older settings, until they read the tables.
+    // The prefix cleaner has deleted the row since the change, so there is nothing to send. The call cannot report
+    // success, because owners may keep the older settings until they next read the tables.
     if (rows[0] === null) throw new QueueError('outcome-unknown');
     const written = Promise.all(rows.map((row) => row && untilWritten(self, 'prefix', row, row.version)));
     await written.finally(() => rows[0] && router.each('applyPrefix', [rows[0]]));
@@ -77,8 +78,9 @@ export function prefixCalls(self: Membership, router: Router): PrefixCalls {
 
     async drained(prefix, options) {
       if (!(await router.each('drained', [prefix, options])).every(Boolean)) return false;
-      // Confirms the result, because a handler may have enqueued a task on a server that had already answered. Reads
-      // the counts twice: if any task ends between the reads, `done` or `dead` differs.
+      // Confirms the result, because a task's handler may have enqueued a task on a server that had already answered.
+      // One read of all servers has the same race, so this reads the counts twice. If a task ends between the reads,
+      // `done` or `dead` differs.
       const [first, second] = [await topic(prefix), await topic(prefix)];
       return (
         isEmpty(first) && isEmpty(second) && first.done === second.done && first.counts.dead === second.counts.dead

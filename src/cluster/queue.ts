@@ -154,7 +154,7 @@ export class ClusterQueue extends RoutedQueue implements Queue {
 
   stop(): Promise<void> {
     this.#revocations?.stop();
-    // The listener closes last, so that peers get the tasks that they have leased.
+    // Closes the RPC listener last, so that peers still receive the answers to their running lease calls.
     this.#stopped ??= this.#self.stop().finally(this.#closeListener);
     return this.#stopped;
   }

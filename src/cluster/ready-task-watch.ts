@@ -13,7 +13,7 @@ import { KNOBS } from '../core/knobs.ts';
 import { LOST, PEER_TIMEOUT_MS } from './peer-client.ts';
 import { retryMs } from './triggered-job.ts';
 
-/** The age at which a long poll is overdue. */
+/** The age at which an unanswered long poll at a peer counts as lost: its wait, plus the time-out of an RPC. */
 const overdueMs = (): number => KNOBS.peerPollMs + PEER_TIMEOUT_MS;
 
 type Env = Pick<Environment, 'monotonic' | 'timer' | 'random'>;
@@ -58,14 +58,17 @@ export class Watch {
   }
 
   /**
-   * Whether a pending long poll shows that the peer has no ready task. An overdue one does not, because its connection
-   * may be dead.
+   * Whether the peer has no ready task. An unanswered long poll shows that, unless it is overdue: its connection may
+   * then be dead.
    */
   get isQuiet(): boolean {
     return this.#askedAt !== null && this.#env.monotonic() - this.#askedAt < overdueMs();
   }
 
-  /** Returns `#backlogTier` if the peer has no ready task in a higher tier. Null: unknown, so ask the peer. */
+  /**
+   * The peer's highest ready tier, if that tier has recently had enough tasks to fill a lease call, and no higher tier
+   * has got a task since. Null: unknown, so ask the peer.
+   */
   get backlogTier(): number | null {
     const tier = this.#backlogTier;
     return tier !== null && (this.#above?.isQuiet || this.#tiersAbove(tier).length === 0) ? tier : null;
@@ -104,7 +107,7 @@ export class Watch {
     return () => this.#wakes.delete(wake);
   }
 
-  /** Subtracts leased tasks from `#reported`. Starts the next long poll if the peer probably has none left. */
+  /** Records a lease from the peer. If the peer probably has no ready task left, starts the next long poll. */
   noteLeased(tasks: number): void {
     this.#reported -= tasks;
     if (tasks === 0 || this.#reported <= 0) void this.#poll();
@@ -134,7 +137,7 @@ export class Watch {
     if (signal.aborted) return;
     this.#failures = counts === null ? this.#failures + 1 : 0;
     const ready = counts?.reduce((sum, count) => sum + count, 0) ?? 0;
-    // The peer stops counting at `LEASE_TASKS`, so that report says nothing about when its tasks will run out.
+    // The peer stops counting at `LEASE_TASKS`. So a count that high means that the real number is unknown.
     this.#reported = ready > 0 && ready < LEASE_TASKS ? ready : Number.POSITIVE_INFINITY;
     for (const wake of [...this.#wakes].slice(0, ready)) {
       this.#wakes.delete(wake);
@@ -153,7 +156,7 @@ export class Watch {
   }
 }
 
-/** The watches for one selection, at all peers. */
+/** The watches (long polls at peers) that lease calls with the same topics, priorities, order and API key share. */
 export class Selection {
   readonly key: string;
   readonly filter: Filter;
@@ -193,7 +196,7 @@ export class Selection {
   }
 }
 
-/** A cache of selections. It keeps each selection that a call is using, and the most recently used idle selections. */
+/** Caches a `Selection` for each lease filter: all that calls are using, and the most recently used idle ones. */
 export class Selections {
   readonly #env: Env;
   readonly #all = new Map<string, Selection>();

@@ -187,8 +187,8 @@ export class Router {
   ): Promise<T> {
     const { env } = this.#self;
     let mayHaveWritten = false;
-    // After an unanswered write, no refusal proves that nothing has changed. The retry may even be refused because of
-    // that write, for example with `settings-conflict`.
+    // After an unanswered write, reports a refusal of the retry as `outcome-unknown`, because the write may have
+    // applied. That write may even have caused the refusal, for example `settings-conflict`.
     const fail = (error: unknown) =>
       Promise.reject(mayHaveWritten && error instanceof QueueError ? partlyDone(error) : error);
     const isLong = PEER_METHODS[method].bulk || PEER_METHODS[method].waits !== undefined;
@@ -292,7 +292,10 @@ export class Router {
     return (this.#self.peers.call(server, method, args, timeoutMs) as Promise<A>).catch(() => null);
   }
 
-  /** Finds the owners of these topics, except suspect peers. A prefix, or `undefined`, selects all owners. */
+  /**
+   * Finds the servers that a lease call must ask: the owners of its topics, except peers that have recently failed to
+   * answer. A prefix, or `undefined`, selects all owners.
+   */
   sourcesOf(topics: readonly string[] | undefined): Sources {
     const { members, store } = this.#self.joined;
     const isAny = topics === undefined || topics.some((name) => String(name).endsWith('*'));
@@ -313,7 +316,10 @@ export class Router {
     };
   }
 
-  /** Calls a peer with a short time-out. After a time-out, lease calls skip the peer, so it cannot delay workers. */
+  /**
+   * Calls a peer with a short time-out. If the peer does not answer, this API key's lease calls skip it until it
+   * recovers, so that it cannot delay workers.
+   */
   async #callOrSuspect<A>(owner: Peer, method: 'lease' | 'ready', args: readonly unknown[]): Promise<readonly A[]> {
     const { env, joined } = this.#self;
     const { detector } = joined.members;
@@ -339,7 +345,7 @@ export class Router {
     }
   }
 
-  /** Tells a peer that its answer to a lease call has not arrived (`handouts.ts`). */
+  /** Tells a peer that its answer to a lease call was lost, so that the peer releases the tasks (`handouts.ts`). */
   async #abandon(owner: Peer, callId: string): Promise<void> {
     const { env, warn } = this.#self;
     for (let attempt = 1; (await this.tryCall(owner, 'abandon', [callId])) === null; attempt++) {

@@ -39,7 +39,7 @@ export interface ShardManagerContext extends ShardMoverContext {
   readonly peers: Peers;
   /** Makes the engine commit, if it has not for `idleMs`. */
   heartbeat(idleMs: number): Promise<void>;
-  /** Runs when a shard has a new owner, or a suspect peer has recovered. */
+  /** Runs when a shard has a new owner, or a peer that lease calls were skipping has recovered. */
   onOwnersChanged(): void;
   /** Runs when this server finds its journal closed. */
   onFenced(): void;
@@ -65,7 +65,7 @@ export class ShardManager {
   readonly #services: Readonly<Record<string, Service>>;
   readonly #jobs: Readonly<Record<'join' | 'withdraw' | 'accept' | 'rebalance', TriggeredJob>>;
   #view: View = { servers: [], unreadable: new Set(), shards: [] };
-  /** The servers, live or dead, that the last poll has shown to the failure detector. */
+  /** The servers, live or dead, that the last poll has passed to `detector.observe`. */
   #observed: readonly Server[] = [];
   /** Each owner's term (the highest row version of its shards in `#view`), by the owner's name. */
   readonly #terms = new Map<string | null, number>();
@@ -77,7 +77,7 @@ export class ShardManager {
   #allOwnedAt: number;
   /**
    * The time since which every poll has found a shard without a live owner. Null: all shards have a live owner. Unlike
-   * `#allOwnedAt`, this also considers shards whose owner's journal is unreadable.
+   * `#allOwnedAt`, this includes a shard even if its owner's journal cannot be read.
    */
   #ownerlessSince: number | null = null;
   #cancelPoll = (): void => {};
@@ -222,8 +222,8 @@ export class ShardManager {
   }
 
   /**
-   * The live owners' names, joined for comparison. The text changes when a shard moves, or an owner is presumed dead or
-   * recovers.
+   * The name of each shard's live owner, in one string. The poll compares this string to detect that a shard has moved,
+   * or that an owner is presumed dead or has recovered.
    */
   get #liveOwners(): string {
     return this.#view.shards.map(({ shard }) => this.ownerOf(shard)?.name).join();
@@ -324,7 +324,8 @@ export class ShardManager {
   async #join(): Promise<void> {
     const { store, prepare } = this.#context;
     if (this.#address === null || (this.#state === 'withdrawn' && this.#awaitsFirstJoin)) return;
-    // Joins only if `prepare` succeeds. Otherwise peers would give working shards to a server that cannot serve them.
+    // Tests that this server can read what it needs to load shards. Otherwise peers would give working shards to a
+    // server that cannot serve them.
     if (this.#state !== 'joining' && this.#announcedPeers.length > 0) await prepare();
     if (this.#state !== 'joining') await this.#greet(this.#address);
     if (this.#isStopped) return;
@@ -337,8 +338,8 @@ export class ShardManager {
   }
 
   /**
-   * Whether this server must wait for another server to rejoin. After all servers have withdrawn, `owners[0]` rejoins
-   * first.
+   * Whether this server must wait before it rejoins. If network cuts have made all servers withdraw their addresses,
+   * `owners[0]` rejoins first, and the others wait for it.
    */
   get #awaitsFirstJoin(): boolean {
     const [first] = this.owners;

@@ -21,7 +21,7 @@ export interface ShardMoverContext {
   readonly store: CassandraStore;
   readonly env: Pick<Environment, 'timer' | 'random'>;
   readonly log: QueueLogger;
-  /** Runs `EngineQueue.prepareForShards`, after a shard's former owner has stopped serving it. */
+  /** Reloads the settings of prefixes. Call it before serving a shard, once the former owner has stopped serving it. */
   prepare(): Promise<void>;
   /** Makes the engine load the counts and first timers of these shards, and begin to serve them. */
   enter(shards: readonly number[]): Promise<void>;
@@ -31,7 +31,7 @@ export interface ShardMoverContext {
 
 export class ShardMover {
   isMoving = false;
-  /** Whether the last attempt to take shards has found the keyspace sealed by a copy. */
+  /** Whether the last attempt to take shards has found that `ebbmark copy` has sealed the keyspace. */
   isSealed = false;
   /** The number of plans that the mover has attempted, including failed ones. */
   moves = 0;

@@ -30,8 +30,9 @@ export function plan(
   for (const { owner } of shards) if (counts.has(owner!)) counts.set(owner!, counts.get(owner!)! + 1);
   const leastLoaded = () => [...counts].reduce((a, b) => (b[1] < a[1] ? b : a));
   const mostLoaded = () => [...counts].reduce((a, b) => (b[1] > a[1] ? b : a));
-  // An eligible owner gives no shards away until all shards have an owner. An ineligible server (for example, after a
-  // network cut) skips this branch, so a stuck failover cannot block its hand-overs.
+  // While some shards have no live owner, a server that may own shards only takes shards, and gives none away. A server
+  // that may not (for example, after a network cut) skips this branch. So it can give its shards away even while a
+  // failover is stuck.
   if (free.length > 0 && owners.includes(self)) {
     const mine: Shard[] = [];
     for (const shard of free) {
@@ -43,10 +44,12 @@ export function plan(
     return { take: formerOwners.map((former) => mine.filter(({ owner }) => owner === former)), give: new Map() };
   }
   const give = new Map<string, number[]>();
-  // Shard 0 goes last, because its move also interrupts schedules, API keys and the settings of prefixes.
+  // The loop gives shards away from the end of this list, so shard 0 goes last. Its move also interrupts schedules, API
+  // keys and the settings of prefixes.
   const own = shards.filter(({ owner }) => owner === self);
-  // Counts the moves of the other servers too. Otherwise each would give a new server half of its shards. While one
-  // server cannot make its moves, the shares therefore stay uneven.
+  // Simulates the moves of all servers, but records only those of this one. If each server planned alone, each would
+  // give a new server half of its shards. The drawback: while one server cannot make its moves, no other makes up for
+  // them, and the shares stay uneven.
   while (own.length > 0) {
     // A server without an address is not in `counts`. It counts as overloaded, and so gives all its shards away.
     const [giver, most] = counts.has(self) ? mostLoaded() : [self, Number.POSITIVE_INFINITY];

@@ -1,4 +1,4 @@
-/** Sends a `watchLeases` call to the owners of all its leases, and answers as soon as one owner does. */
+/** Sends a `watchLeases` call to the owners of its leases. A call that waits returns the first owner's answer. */
 
 import type { FullArgs, Output } from '../api/operations/index.ts';
 import { checkLeaseIds } from '../api/validate.ts';

@@ -21,7 +21,7 @@ import { LRUCache } from 'lru-cache';
 import { QueueError } from '../core/errors.ts';
 import { KNOBS } from '../core/knobs.ts';
 
-/** How many floors (lowest accepted epochs) this server caches for all peers together, in an LRU cache. */
+/** The size of the LRU cache of fencing tokens from peers. It has one entry for each peer and API key. */
 const RECEIVED_FLOORS = 10_000;
 const ALL_KEYS = '*';
 
@@ -62,7 +62,10 @@ export class WriteFence {
     this.#id = id;
   }
 
-  /** Builds an RPC's fencing data. A ping carries all `#floors`, any other call only that of its API key. */
+  /**
+   * Builds an RPC's fencing data. A ping carries the lowest accepted epoch of every API key, and any other call only
+   * that of its own key.
+   */
   stamp(key: string, isPing: boolean): Stamp {
     const floors: Floor[] = isPing ? [...this.#floors] : [[key, this.#floors.peek(key) ?? 0]];
     return [this.#id, key, this.#epoch, [...floors, [ALL_KEYS, this.#commonFloor]]];

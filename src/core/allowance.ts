@@ -1,4 +1,4 @@
-/** An allowance is the number of leases that a topic's limits permit now, and the time at which that number grows. */
+/** An allowance is the number of leases that a topic's limits permit now or, if none, the time of the next lease. */
 import type { TopicSettings } from './settings.ts';
 
 type LimitSettings = Pick<

@@ -1,4 +1,4 @@
-/** An attempt error holds the stored details of a handler's error. The message is stored apart, in `reason`. */
+/** An attempt error holds the details of a handler's error. Its message is stored separately, in `reason`. */
 
 import { ATTEMPT_ERROR, ERROR_STATUS, REASON_CHARACTERS } from './bounds.ts';
 import { invalid, textOfError } from './errors.ts';

@@ -23,8 +23,8 @@ export const METADATA_BYTES = 8 * 1024;
 export const MESSAGE_ID_BYTES = 2048;
 export const TOPIC_BYTES = 255;
 /**
- * The maximum number of slashes in a prefix with settings or counts. Each level costs memory, and a write per
- * completion.
+ * The maximum number of slashes in a prefix with settings or counts. Each level costs memory, and one more row of
+ * counts to update when a task changes.
  */
 export const PREFIX_DEPTH = 8;
 export const WORKER_BYTES = 128;
@@ -80,7 +80,10 @@ export const FIRINGS_AT_ONCE = 20;
 export const MISSED_COUNTED = 100;
 /** The number of runs whose task ids a schedule remembers. */
 export const RUNS_KEPT = 6;
-/** The period of the run recorder. It is below the minimum retention, so each run's task still exists. */
+/**
+ * The period of the run recorder, which copies the outcomes of a schedule's tasks into the schedule's row. It is below
+ * the minimum retention, so the recorder sees each task before the task is deleted.
+ */
 export const RECORD_RUNS_MS = 240_000;
 /**
  * The minimum deduplication window for the task of a schedule's run. It prevents a duplicate if a server repeats the
@@ -113,10 +116,10 @@ export const KEY_TIME = {
   /** The penalty that a key may accumulate before the scheduler pauses it. This allows a few large calls. */
   creditMs: 20_000,
   longestPauseMs: 60_000,
-  /** While a key is paused, each of its calls delays the next by this multiple of the call's duration. */
+  /** A paused key is throttled: after each call, its next call of that kind waits this multiple of the duration. */
   restFactor: 50,
   longestRestMs: 5_000,
-  /** The server delays a refusal by this time. Otherwise the caller could repeat the call in a busy loop. */
+  /** The server waits this long before it refuses a paused key's call, so that the caller cannot spin on retries. */
   refusalDelayMs: 1_000,
   /**
    * The assumed processing speed of bodies and answers. It converts their size into time that is charged to the key.
@@ -129,8 +132,8 @@ export const KEY_TIME = {
    */
   leaseTasks: 200,
   /**
-   * While another tenant is active, a key's calls wait at this many uncommitted bytes. Urgent and normal calls have
-   * separate windows. Each task adds `taskBytes`.
+   * While another tenant is active, a key's calls wait once the key has this many uncommitted bytes. Calls that keep
+   * leases alive are counted separately from the others. Each task counts `taskBytes` extra.
    */
   windowBytes: 256 * 1024,
   taskBytes: 256,

@@ -34,7 +34,7 @@ class Node<T> {
 
   /**
    * Removes the next item below this node. Each branch that had a turn moves to the back.
-   * @returns undefined if all branches are closed
+   * @returns undefined if `isClosed` holds back all items
    */
   take(isClosed?: IsClosed, prefix = ''): T | undefined {
     if (this.first === null) return this.item;
@@ -76,18 +76,18 @@ export class FairLine<T> {
     node.append(new Node('', item));
   }
 
-  /** Removes the next item. The line must not be empty. */
+  /** Removes the next item. The queue must not be empty. */
   take(): T {
     return this.#root.take()!;
   }
 
-  /** Like `take`, but skips closed prefixes. @returns undefined if no item is outside them */
+  /** Like `take`, but skips the prefixes for which `isClosed` is true. @returns undefined if no other item waits */
   takeOutside(isClosed: IsClosed): T | undefined {
     return this.#root.take(isClosed);
   }
 }
 
-/** Picks up to `count` items, round-robin among tenants. Only the tenants with the most items lose any. */
+/** Picks up to `count` items, round robin among tenants. So the items left out belong to the tenants with the most. */
 export function inFairOrder<T>(items: readonly T[], nameOf: (item: T) => string, count: number): T[] {
   const line = new FairLine<T>();
   for (const item of items) line.add(nameOf(item), item);

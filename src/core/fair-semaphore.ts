@@ -1,5 +1,6 @@
 /**
- * A fair semaphore shares a capacity among tenants (Q10). While the capacity is used up, callers wait in a fair line.
+ * A fair semaphore shares a capacity among tenants (Q10). While the capacity is used up, callers wait in a queue in
+ * which tenants take turns.
  */
 import { FairLine } from './fair-line.ts';
 

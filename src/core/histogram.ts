@@ -1,6 +1,6 @@
 /**
  * A histogram of durations with logarithmic buckets. Unlike percentiles, histograms add up across servers and periods.
- * Each bucket is 26 % wider than the one before, so a percentile is off by at most 13 %.
+ * Each bucket ends 26 % above its start. A percentile is reported as a bucket's middle, so it is off by at most 13 %.
  */
 
 /** The count of each bucket. Bucket 0 holds durations below 1 ms. */

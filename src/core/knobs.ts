@@ -40,13 +40,16 @@ export const KNOBS = {
   evictionsPerTurn: 1_000,
   /** The number of names in one chunk of the sorted index of topics. */
   nameChunk: 1_000,
-  /** The page size of the completion scanner's walk. It must exceed the 13 rows that one topic can have. */
+  /** The page size of the completion scanner. It must exceed one topic's 13 rows: 12 checkpoints and its settings. */
   scannerPageRows: 200,
   /** The number of topics that one step loads through an index. */
   indexPageTopics: 200,
-  /** How many prefixes one step starts to read from a remote store. A lease call can name 8,000. */
+  /** How many prefixes one step starts to read from a remote store. One lease call can involve 8,000 prefixes. */
   prefixesPerStep: 64,
-  /** The approximate limit of topic prefixes in one decision of an enqueue. One call can have 8,000. */
+  /**
+   * An enqueue into many topics is split, so that each decision updates the counts of about this many prefixes at most.
+   * One call can involve 8,000 prefixes.
+   */
   prefixesPerEnqueue: 2_000,
   /**
    * The most parked topics that one feed unparks when a lease call finds too few ready topics. A feed searches one
@@ -60,26 +63,38 @@ export const KNOBS = {
   /** An enqueue also unparks its topic if this many commits have changed the topic since it was loaded. */
   busyTopicCommits: 10,
   /**
-   * A feed defers a topic to its next round if the topic entered the index this long after the round began. Otherwise
-   * new topics with ascending names could prolong the round for ever.
+   * A feed's scan of the active index leaves a topic to the next scan if the topic entered the index this long after
+   * the scan began. Otherwise new topics with ascending names could prolong one scan for ever.
    */
   listedLaterMs: 10_000,
   /** The most feeds in the feeder's cache. A feed searches one prefix for parked topics. */
   selections: 2_000,
   /** The feeds may together hold this many names of topics, or more if the heap is large (`feed-cache.ts`). */
   feedNames: 20_000,
-  /** The server refuses leases by prefix while this many feeds wait to read the index. One key has a lower limit. */
+  /**
+   * The server refuses a lease by prefix without an API key while this many feeds wait to read the index. A call with a
+   * key is refused while `selections` feeds of that key wait.
+   */
   waitingFeeds: 10_000,
-  /** The most feeds that select the same topic. Leases by priority from four nested prefixes need 40. */
+  /**
+   * The most feeds whose prefixes match one topic. A lease by priority needs one feed for each of the ten tiers, so
+   * such leases from four nested prefixes need 40.
+   */
   feedsPerTopic: 48,
-  /** How many commits keep a newly loaded topic's index entries exact. Later commits may skip index writes. */
+  /**
+   * A topic's first commits after its load, up to this number, keep its index entries exact. After that the topic
+   * counts as busy, and its entries may be stale to save index writes (`index-entries.ts`).
+   */
   exactCommits: 4,
   /**
-   * The timer reader replaces a stored timer if its topic is still busy this long after the timer fired. The reader's
-   * stored position cannot advance past the old timer.
+   * The timer reader replaces a stored timer if its topic is still busy this long after the timer fired. Otherwise the
+   * old timer would keep the reader's stored position from advancing.
    */
   timerRenewalMs: 15_000,
-  /** The page size of `pagesOf` in a store with several shards. It is small, so calls during a failover wait less. */
+  /**
+   * The page size for listing API keys and prefixes (`pagesOf`) in a store with several shards. It is small, so calls
+   * during a failover wait less.
+   */
   sharedPageRows: 100,
   /** The maximum size of the large rows in one step. A single row may exceed it. */
   stepBytes: 4 * MIB,
@@ -117,8 +132,9 @@ export const KNOBS = {
    */
   usualLoads: 4,
   /**
-   * After this many loads, a lease call returns the tasks that it has (Q10). One large task shrinks every read of its
-   * log. A call for 1,000 tasks could then hold its share of the read budget for 250 reads.
+   * After this many loads, a lease call returns the tasks that it has (Q10). In a log with a large task, each read
+   * fetches only a few rows. Without this limit, a call for 1,000 tasks could hold its share of the read budget for 250
+   * reads.
    */
   leaseLoads: 8,
   /** If a log has more ids than this between its cursors, the loader yields to the event loop while it reads them. */
@@ -130,7 +146,7 @@ export const KNOBS = {
    * tasks.
    */
   topicsPerLease: 32,
-  /** Roughly how many topics a lease call tries before it gives up looking for a task to prefetch. */
+  /** Roughly how many topics a lease call tries before it gives up, if their limits forbid a lease or a prefetch. */
   skippedTopics: 1_000,
   /**
    * A peer can ask this server how many tasks are ready. The server counts the tasks of at most this many parked topics
@@ -184,7 +200,7 @@ export const KNOBS = {
    * loading more would fill the memory.
    */
   serviceBacklog: 1_000,
-  /** The timer reader's lag at which the timer look-ahead starts. It is also the look-ahead's idle sleep. */
+  /** The timer look-ahead starts when the timer reader lags by more than this. It also sleeps this long when idle. */
   lookaheadMs: 250,
   /** The page size of the timer look-ahead, and the size of its sample of due timers. */
   lookaheadRows: 1_000,
@@ -193,8 +209,8 @@ export const KNOBS = {
   /** The number of shards that the timer look-ahead reads at once. Each holds a page in memory. */
   lookaheadShards: 32,
   /**
-   * The quota of the timer look-ahead, which loads topics whose timers are due. A loaded topic counts against the quota
-   * while a service has work for it.
+   * The most topics that the timer look-ahead may have loaded early. A topic counts for as long as a service has work
+   * for it.
    */
   lookaheadTopics: 50,
   /**
@@ -210,17 +226,21 @@ export const KNOBS = {
   emptyPrefixMs: 60_000,
   /** The period at which a server reads the settings of prefixes, in case it has missed a change. */
   prefixRefreshMs: 2_000,
-  /** The period of the run recorder. */
+  /** The period at which the outcomes of a schedule's tasks are copied into its row (`run-recorder.ts`). */
   runRecorderMs: RECORD_RUNS_MS,
   /** The number of schedules in one read. Each row has a payload, so a read takes up to 4 MiB. */
   schedulePageRows: 16,
   /** The page size of `scanPages`, which reads a whole table. */
   auditPageRows: 1_000,
-  /** A waiting lease call is *wide* if it needs more searches than this (`lease-waiters.ts`). */
+  /**
+   * A waiting lease call is *wide* if it names more topics and prefixes than this. A lease by priority counts each of
+   * them once per tier. Wide calls share the budget `searchesPerCommit`.
+   */
   wideSearches: 30,
   /**
-   * The budget of searches for each commit, shared by all wide lease calls. A call needs one search for each topic or
-   * prefix (`searchesOf`). Without the budget, one event could wake hundreds of calls, and stall the server (Q10).
+   * How many searches the woken lease calls above `wideSearches` may make together for one commit. A call needs one
+   * search for each topic or prefix. Without this budget, one event could wake hundreds of such calls, and stall the
+   * server (Q10).
    */
   searchesPerCommit: 5_000,
   /** The number of pages of open tasks that the loader reads at once in a log. */
@@ -232,7 +252,7 @@ export const KNOBS = {
   deadlinesPerPauseMs: 2_000,
   /** Lease calls get smaller answers while more bytes of leased rows than this wait to be parsed (Q10). */
   grantedBytes: 4 * ANSWER_BYTES,
-  /** The size of each cache of refused reports in `lease-grace.ts`. */
+  /** The size of each cache in `lease-grace.ts` that remembers when a worker's report failed at the store. */
   refusalBytes: 4 * MIB,
 
   // ── Queries
@@ -242,7 +262,7 @@ export const KNOBS = {
   searchRows: 20_000,
   /** The number of bytes to read for one page of a topic's tasks, or for one search across topics. */
   queryBytes: 4 * ANSWER_BYTES,
-  /** The number of rows that a query reads by their keys, and parses, in one turn of the event loop. */
+  /** The number of rows that a query reads by key and parses in one turn of the event loop. */
   queryReadRows: 25,
   /** A walk over all leases (`eachLease`) yields to other calls after this many leases. */
   leasesPerStep: 5_000,
@@ -278,7 +298,10 @@ export const KNOBS = {
   journalPageRecords: 8,
   /** The maximum size of the commits that share a journal record. A larger commit gets a record of its own. */
   recordBytes: MIB,
-  /** The most bytes of unwritten rows to copy into a new journal record. With more, commits wait for table writes. */
+  /**
+   * Rows that could not be written to their tables are copied into the next journal record, up to this many bytes. With
+   * more, commits wait for the table writes.
+   */
   carriedBytes: 10 * MIB,
   /** The store writes content from this size up straight to the tables. The journal record holds a reference. */
   largeBytes: 16 * KIB,
@@ -297,7 +320,10 @@ export const KNOBS = {
   writeBehindMs: 1_000,
   /** How long the store retries a conditional write while Cassandra is unavailable. The commit then rolls back. */
   giveUpMs: 10_000,
-  /** Backpressure: the server refuses new tasks while the row buffer holds more than this. A small heap lowers it. */
+  /**
+   * Backpressure: the server refuses new tasks while more bytes than this are in the journal but not yet in the tables.
+   * A small heap lowers the limit.
+   */
   unwrittenBytes: 64 * MIB,
   /** The maximum number of rows in one batch of writes. */
   batchRows: 100,
@@ -328,7 +354,10 @@ export const KNOBS = {
   batchBytes: 512 * KIB,
   /** The period at which a server reads the database's clock. */
   clockSyncMs: 3_000,
-  /** The maximum number of open read breakers. It keeps their background probes from crowding out other requests. */
+  /**
+   * The most partitions whose circuit breaker for reads may be open at once. Each open breaker probes its partition in
+   * the background, and more probes could crowd out other requests.
+   */
   openBreakers: 256,
 
   // ── Several servers
@@ -342,20 +371,26 @@ export const KNOBS = {
   bulkProbeMs: 10_000,
   /** How long a server waits to poll a peer again, if the peer answered early and lease calls still wait. */
   repollMs: 250,
-  /** The most idle topic selections that a server still watches at its peers. Each uses a connection per peer. */
+  /**
+   * A server long-polls its peers for each set of topics and priorities that lease calls ask for. It keeps polling for
+   * at most this many sets that no call uses now, because each takes a connection to each peer.
+   */
   idleSelections: 16,
-  /** The size of the cache that records which peer to ask next for each selection. */
+  /** The size of the cache that records, for each set of topics and priorities, which server a lease asks first. */
   rotationBytes: 4 * MIB,
   /**
-   * The most lease ids that a server caches for forwarded lease calls. It releases them if the peer abandons the call.
-   * Evicted leases run out instead.
+   * The most lease ids that a server remembers from lease calls that peers have forwarded. If a peer abandons such a
+   * call, the server releases its leases. Leases whose ids were evicted run out instead.
    */
   handoutLeases: 50_000,
   /** The period at which a server deletes the journals of former servers. */
   journalCleanerMs: 60_000,
   /** More former servers than this indicate a crash loop. The cleaner then deletes their journals sooner. */
   formerServers: 64,
-  /** The number of API keys that the write fence tracks separately. Evicted keys share one minimum epoch. */
+  /**
+   * The number of API keys for which the write fence (`write-fence.ts`) keeps a separate fencing token. Evicted keys
+   * share one token.
+   */
   fencedKeys: 100,
   /** The duration of one long poll at a peer. */
   peerPollMs: 20_000,

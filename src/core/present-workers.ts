@@ -11,8 +11,9 @@ export interface PresentWorker {
 }
 
 /**
- * Whether `present` has a worker with this name and at least these topics. It compares prefixes, because a worker may
- * reconnect with a new key. A subset is not enough: one tenant could then hide the death of a shared worker.
+ * Whether `present` has a worker of this name whose API key covers all of these prefixes. It compares prefixes instead
+ * of keys, because a worker may reconnect with a new key. Covering only some prefixes is not enough. Otherwise one
+ * tenant could use the name of a worker that serves many tenants, and so hide that worker's death.
  */
 export const isPresent = (present: readonly PresentWorker[], { worker, prefixes }: PresentWorker): boolean =>
   present.some((other) => other.worker === worker && covers(other.prefixes, prefixes));

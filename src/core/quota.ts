@@ -1,4 +1,4 @@
-/** The quota of a topic: how many tasks can wait in it. */
+/** Limits on tasks and leases: how many tasks can wait in a topic, and how much of a budget one API key may use. */
 import { QueueError } from './errors.ts';
 import type { TopicSettings } from './settings.ts';
 

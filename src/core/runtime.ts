@@ -19,7 +19,7 @@ export interface Runtime {
   soon(call: () => void): void;
 }
 
-/** The largest clock change that a server follows at once. A server must first confirm a larger one (a jump). */
+/** A clock change above this counts as a jump. A server follows a jump only after later readings have confirmed it. */
 export const JUMP_MS = 2_000;
 
 export const pause = ({ timer }: Pick<Runtime, 'timer'>, ms: number): Promise<void> =>

@@ -139,7 +139,7 @@ const UNITS: Partial<Record<keyof Values, string>> = {
 /** Returns the description of a setting with its unit added, for APIs that take plain numbers. */
 export const describeSetting = ({ about, type }: Setting): string => about.replace(/(?= Null: )|$/, UNITS[type] ?? '');
 
-/** The fallback for unreadable settings. It pauses the topic, because the lost ones may have had limits. */
+/** Replaces stored settings that cannot be parsed. It pauses the topic, because those settings may have had limits. */
 export const FALLBACK_SETTINGS = { paused: true } as const;
 
 /** Parses the stored settings of a topic or prefix. Null: the text is not a JSON object, or a value is unusable. */

@@ -8,7 +8,8 @@ export const SHOWN_NAME = 128;
 const UNSAFE = /(?![\ufe0e\ufe0f])[\p{Cc}\p{Cf}\p{Cs}\p{Zl}\p{Zp}\p{Co}\p{Cn}\p{Default_Ignorable_Code_Point}]/u;
 const MARK = /\p{M}/u;
 /**
- * The maximum number of combining marks on one character. Real languages need three; more could cover the lines above.
+ * The maximum number of combining marks on one character. Real languages need three. A taller stack of marks could be
+ * drawn over the lines above.
  */
 const MARKS = 3;
 

@@ -40,7 +40,10 @@ export const PEER_PATH = '/internal/peers';
 export const PEER_CONTENT_TYPE = 'application/vnd.ebbmark.peer';
 /** The header with the id of the API key whose call a peer forwards. */
 export const PEER_KEY_HEADER = 'ebbmark-key-id';
-/** The header that names a forwarded call's operation. The path cannot, because all broadcasts use the RPC `share`. */
+/**
+ * The header that names the operation of a forwarded call. The URL path does not always tell it, because all calls that
+ * go to every peer share one RPC method, `share`.
+ */
 export const PEER_OPERATION_HEADER = 'ebbmark-operation';
 
 /** Answers calls of peers. */

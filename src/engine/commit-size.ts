@@ -61,8 +61,9 @@ function newContentLength(changedRows: readonly Change[], below = Number.POSITIV
 export const roughDecisionBytes = ({ changedRows }: State): number => changedRows.length * ROW_BYTES;
 
 /**
- * Counts the latest decision's trims as bytes of a local commit. A trim is quick to decide, but slow to commit. So
- * `trimRows` rows count as a full commit, which then runs at once, within the step scheduler's slice (Q10).
+ * Converts the rows that the latest decision has trimmed (deleted after their retention) into bytes of a local commit.
+ * Deleting rows is quick to decide, but slow to commit. So `trimRows` rows count as a full commit, which is sent at
+ * once. Its duration then counts against the time limit of the step scheduler (Q10).
  */
 export const trimBytes = ({ trimmedRows }: State, trimRows: number): number =>
   trimmedRows * Math.ceil(KNOBS.recordBytes / trimRows);

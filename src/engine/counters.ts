@@ -5,8 +5,8 @@ import type { TaskRow } from '../storage/tables.ts';
 import { isFailure } from './state/task-row.ts';
 
 /**
- * Raise a counter only after the commit is durable. The exception is `countTransition`: it may run inside a decision,
- * because a rollback reverses it.
+ * Raise a counter of tasks or firings only after their commit is durable. The exception is `countTransition`: it may
+ * run inside a decision, because a rollback reverses it.
  */
 export class Counters {
   enqueued = 0;
@@ -33,7 +33,11 @@ export interface Statistics {
   readonly measures: Measures;
 }
 
-/** Counts the change of a task. @param before null: the row is new @param by -1 rolls the count back */
+/**
+ * Counts the change of a task's row in the counters and the metrics.
+ * @param before null if the row is new
+ * @param by 1 to count the change, -1 to take it back in a rollback
+ */
 export function countTransition(statistics: Statistics, before: TaskRow | null, after: TaskRow, by: 1 | -1): void {
   const { counters, measures } = statistics;
   if (before === null) {

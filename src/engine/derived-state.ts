@@ -83,8 +83,8 @@ export class DerivedState implements StateObserver {
 
   onTopicChanged(topic: Topic): void {
     this.#engine.leases.recharge(topic);
-    // Skips the scheduler if the decision has only updated index entries. A parked topic always needs the update,
-    // because the feeder may have read the topic's old entries.
+    // Skips the scheduler if the decision has only updated index entries. A parked topic is the exception, because the
+    // feeder may have missed it under its old entries. The scheduler then unparks it, or has the feeder search again.
     if (topic.isParked || !this.#engine.indexEntries.isUpdating) this.#engine.scheduler.update(topic);
   }
 
@@ -123,8 +123,9 @@ export class DerivedState implements StateObserver {
     } catch (error) {
       state.quarantine(topic, (error as Error).message);
     }
-    // Parks a loaded topic that has ready tasks, so that it cannot overtake other topics that wait for the feeder. Does
-    // not park it if its shard is fully in memory: the feeder skips such shards, and would never unpark it.
+    // Parks a topic that was loaded with ready tasks, so that it cannot overtake other topics that wait for the feeder.
+    // The exception is a shard whose active topics are all in memory. The feeder skips such a shard, and so would never
+    // unpark the topic.
     topic.isParked = topic.hasReady(null) && !this.#engine.shards.loaded.has(topic.shard);
     state.residents.update(topic);
     leases.recharge(topic);

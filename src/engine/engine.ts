@@ -108,11 +108,11 @@ export interface EngineOptions
 
 export interface EngineListeners extends Listeners {
   schedulesDue(names: readonly string[]): void;
-  /** The timer reader has work in these shards. */
+  /** These shards have due timers in the stored timer index, which the timer reader must read. */
   shardsDue(shards: readonly number[]): void;
-  /** The prefix walker may have work below these prefixes. */
+  /** The topics below these prefixes may have outdated index entries, which the prefix walker must correct. */
   walksDue(prefixes: readonly string[]): void;
-  /** These prefixes have had no settings for a while. */
+  /** These prefixes have had no settings for a while, so the prefix cleaner may free their rows. */
   emptyPrefixesDue(prefixes: readonly string[]): void;
   /** A read for lease calls has failed, and will be repeated. */
   readFailed(error: unknown): void;
@@ -156,13 +156,13 @@ export class Engine {
    * another topic, a repeated firing would enqueue its task a second time.
    */
   readonly scheduleLocks = new KeyedMutex();
-  /** The prefix cleaner's timer for each prefix that has no settings left. */
+  /** A timer for each prefix that has no settings left. When it fires, the prefix cleaner frees the prefix's row. */
   readonly emptyPrefixes: TimerQueue<string>;
   readonly walkPrefixes: EngineListeners['walksDue'];
   readonly logFailedRead: EngineListeners['readFailed'];
   /** Logs that the rows of some topics are unavailable, and makes lease calls skip those topics for a moment. */
   readonly backOff: (error: TopicsUnavailableError) => void;
-  /** The end of the last interval that the history recorder has found idle, and has therefore not stored. */
+  /** The end of the last interval without any activity. The history recorder stores no row for such an interval. */
   idleUntil = 0;
   readonly #writeWindow = new WriteWindow(this);
   #isServePending = false;
@@ -182,7 +182,7 @@ export class Engine {
     this.walkPrefixes = on.walksDue;
     this.logFailedRead = on.readFailed;
     this.backOff = (error) => {
-      // Ignores topics that are only slow to load. The loader's callbacks below handle them when the load ends.
+      // Ignores topics that are only slow to load. If such a load fails, `onSlowLoadFailed` below starts the back-off.
       if (error instanceof TopicsLoadingError) return;
       on.readFailed(error);
       this.scheduler.backOff(error.topics);
@@ -473,7 +473,8 @@ export class Engine {
 
   /**
    * Starts another commit, which serves the remaining woken lease calls. It uses `sendNow`, so that other calls cannot
-   * fill that commit first. Each such commit may schedule the next, so a flag prevents parallel chains (Q10).
+   * fill that commit first. At most one such commit is pending. Each may schedule the next, so otherwise they could
+   * multiply (Q10).
    */
   #serveSoon(): void {
     if (this.#isServePending) return;
@@ -496,8 +497,8 @@ export class Engine {
     // commit before their eviction, and checking all of them each time would be slow.
     const maxKept = this.commits.isFailing ? KNOBS.stepRows : Number.POSITIVE_INFINITY;
     residents.evict(this.commits.oldestInFlight, true, maxKept);
-    // Running calls pin their rows, which can keep memory over budget. In that case, requests a commit when the oldest
-    // pin ends. The commit triggers another eviction.
+    // Running calls pin their rows in the cache, which can keep memory over budget. In that case, requests a commit
+    // when the oldest pin ends, because eviction runs only after commits.
     const pin = residents.isOverBudget ? residents.cache.oldestPin : undefined;
     if (pin !== undefined) pin.onEnd = () => void this.commits.join();
   }

@@ -18,7 +18,10 @@ const CALLER_TIMEOUT_MS = 20_000;
 const STALLED_MS = 5_000;
 /** How long a commit may be in flight before a remote store counts as down. */
 const STORE_LATE_MS = 2_000;
-/** How long a store counts as failing after it has refused a commit. It exceeds the longest back-off of a job. */
+/**
+ * How long a store counts as failing after it has refused a commit. This exceeds the longest back-off of a background
+ * job, so the store still counts as failing between the job's retries.
+ */
 const FAILING_MS = 5_000;
 
 interface SentCommit {

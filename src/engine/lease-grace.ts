@@ -70,7 +70,10 @@ export class LeaseGrace {
     return Math.max(restartedAt, takenAt, refusedAt, couldExtend ? NEVER : outageAt) + LEASE_GRACE_MS;
   }
 
-  /** Starts a grace period for a lease whose report has failed at the store. The outage may affect only its topic. */
+  /**
+   * Starts a grace period for one lease, after the store has failed its worker's report (such as an ack or an extend).
+   * This covers outages that affect only some topics.
+   */
   afterRefusal({ leaseId, place }: LeaseToken): void {
     this.#refusedAt.set(`${leaseId}.${place.topic}`, this.#env.now());
   }

@@ -46,7 +46,10 @@ import { UNRECORDED } from './util/deadlines.ts';
 /** The row limit for reading a topic's checkpoints. No topic has this many, so one read returns them all. */
 const MAX_CHECKPOINTS = 100;
 
-/** The estimated memory of a loading topic, with its reads and eight prefixes. One call can load 1,000 topics. */
+/**
+ * The estimated memory that one topic takes while it loads, including its reads and up to eight prefixes. It is
+ * reserved in the read budget, because one call can load 1,000 topics.
+ */
 const LOADING_TOPIC_BYTES = 8 * 1024;
 
 const PAGE_RETRY_MS = 500;
@@ -167,10 +170,11 @@ export class Loader {
   }
 
   /**
-   * Returns the keys of one step of a topic's delayed tasks. `next` starts the following page, and is null at the end.
+   * Returns one page of keys of a topic's delayed tasks, as many as one step handles. `next` is the start of the
+   * following page, or null at the end.
    *
-   * It caches the rows too, unless they are large and remote. The large pages of many topics would evict each other
-   * before their steps run. So each step loads those rows itself, within the read budget.
+   * It caches the rows too, unless they are large and the store is remote. The large pages of many topics would evict
+   * each other before their steps run. So each step loads those rows itself, within the read budget.
    */
   async readDelayedKeys(log: Log, from: KeyOf<'delayed'>) {
     const { store, state, steps } = this.#context;
@@ -252,7 +256,7 @@ export class Loader {
     return Promise.all([loading, ...inFlight]);
   }
 
-  /** Reads rows by their keys. Large rows take several reads, each within a step and the transfer window. */
+  /** Reads rows by their keys. It splits large rows into several reads of at most `maxBytes` each. */
   async #loadKeys(request: KeysRequest, loaded: LoadedBytes): Promise<void> {
     const { store, state } = this.#context;
     const { table, keys } = request as { readonly table: CachedTable; readonly keys: readonly never[] };
@@ -308,7 +312,10 @@ export class Loader {
     }
   }
 
-  /** Runs a read of about `bytes` of large rows. A large read of a remote store waits for the transfer window. */
+  /**
+   * Runs a read of about `bytes` of large rows. On a remote store, a large read first waits for room in the transfer
+   * window, which limits the bytes in flight.
+   */
   #transfer<T>(topic: string, bytes: number, read: () => Promise<T>): Promise<T> {
     if (this.#context.store.shards === 1 || bytes < KNOBS.leastReservedBytes) return read();
     return this.#window.run(topic, bytes, read);
@@ -347,7 +354,10 @@ export class Loader {
     );
   }
 
-  /** Loads topics with their checkpoints, prefixes and open task ids. A topic with many open tasks gets a slow load. */
+  /**
+   * Loads topics with their checkpoints, prefixes and open task ids. A topic with many open tasks goes on loading in
+   * the background, so that it does not delay the others (`slow-loads.ts`).
+   */
   async #loadTopics(names: readonly string[]): Promise<void> {
     for (const topic of names) this.#checkOwner('topic', { topic });
     const readQuick = async () => {
@@ -415,8 +425,8 @@ export class Loader {
   }
 
   /**
-   * Reads the prefix rows of topics, without making the prefixes resident. Only the eviction of its last topic evicts a
-   * prefix. So a resident prefix whose topics then failed to load would leak.
+   * Reads the prefix rows of topics, without making the prefixes resident. A prefix leaves memory only when its last
+   * topic is evicted. So if it became resident here and its topics then failed to load, it would stay for ever.
    * @returns a lookup for the row of a prefix that is not resident. It returns null if there is no such row
    */
   async #readPrefixes(names: readonly string[]): Promise<RowOfPrefix> {
@@ -483,8 +493,8 @@ export class Loader {
   }
 
   /**
-   * Like `#visitRows`, for a remote store. The head of a task is its row without the long columns. Pages are read in
-   * parallel, and a failed page is repeated, so that one time-out does not restart a load of a thousand pages.
+   * Like `#visitRows`, for a remote store. It reads only the heads of tasks: their rows without the long columns. It
+   * reads pages in parallel, and retries a timed-out page, so that one time-out does not restart a long load.
    */
   async #visitHeads(log: CheckpointRow, visit: (row: TaskRow) => void): Promise<void> {
     const [{ topic, tier }, { store }] = [log, this.#context];
@@ -513,7 +523,10 @@ function* openPagesOf(log: CheckpointRow): Generator<{ from: number; to: number 
   }
 }
 
-/** Whether a load must read open tasks of a log. False for cursors out of order, where the read could be endless. */
+/**
+ * Whether a load must read a log's open tasks. False if damage has left the cursors out of order, because the read
+ * could then be endless.
+ */
 const hasOpenTasks = (log: CheckpointRow): boolean => log.completionCursor < log.scanCursor && areCursorsInOrder(log);
 
 const pagesOfOpenTasks = (log: CheckpointRow): number =>

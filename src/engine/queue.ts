@@ -141,7 +141,10 @@ export class EngineQueue extends QueueBase implements Queue {
     return this.#engine.commits.heartbeat(idleMs);
   }
 
-  /** Reads the row of a prefix, and the row `PREFIXES_VERSION`. Only the owner of shard 0 can answer. */
+  /**
+   * Reads the settings row of a prefix, and the row that counts all changes of prefixes (`PREFIXES_VERSION`). Only the
+   * owner of shard 0 can answer.
+   */
   prefix(name: string): Promise<readonly (PrefixRow | null)[]> {
     const { state } = this.#engine;
     const read = () => [state.prefixes.rowOf(name), state.get('prefix', PREFIXES_VERSION)];
@@ -164,8 +167,8 @@ export class EngineQueue extends QueueBase implements Queue {
   }
 
   /**
-   * Reads the settings of prefixes that have changed in the store. Call it before this server takes a shard.
-   * @throws also if the counts of `*` are unreadable, because no shard can be loaded without them
+   * Rereads the settings of prefixes if they have changed in the store. Call it before this server takes a shard.
+   * @throws if the settings or the counts of the root prefix `*` are unreadable. No shard can be loaded without them
    */
   async prepareForShards(log: QueueLogger): Promise<void> {
     const { store, state } = this.#engine;
@@ -185,7 +188,10 @@ export class EngineQueue extends QueueBase implements Queue {
     return left;
   }
 
-  /** Waits for ready tasks for another server. @returns their number by tier, or an empty list after a time-out */
+  /**
+   * Lets another server wait until this one has ready tasks for a lease request.
+   * @returns the number of ready tasks by tier, or an empty list after a time-out
+   */
   ready(request: LeaseRequest): Promise<readonly number[]> {
     return this.#run(async () => untilReady(this.#engine, checkLease(request), request.signal));
   }
@@ -241,7 +247,10 @@ export class EngineQueue extends QueueBase implements Queue {
     }).catch(rethrowWithTopic);
   }
 
-  /** Shows a call that waits only at peers in the list of workers. @returns a function that removes it again */
+  /**
+   * Adds a lease call to the list of workers while the call waits only for tasks of other servers.
+   * @returns a function that removes the call from the list
+   */
   listAsWaiting(request: LeaseRequest): () => void {
     const checked = checkLease(request);
     this.#engine.waitingForPeers.add(checked);
@@ -376,8 +385,8 @@ export class EngineQueue extends QueueBase implements Queue {
   }
 
   /**
-   * Checks by a commit whether this server is fenced. Such a server can see false damage, because the new owner changes
-   * the rows while it reads them.
+   * Makes a commit to find out whether this server is fenced. A fenced server can see false damage, because the new
+   * owner changes the rows that it is reading.
    * @returns null if the server is not fenced, or if the store does not answer
    */
   async #fenceError(): Promise<FencedError | null> {

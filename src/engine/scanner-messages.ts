@@ -1,6 +1,7 @@
 /**
- * The messages between the two halves of the completion scanner. The walk reads all checkpoints, and sends each log
- * that may need a repair (a suspect) to its owner. The owner looks for symptoms, and counts its repairs.
+ * The messages between the two halves of the completion scanner. The first half reads all checkpoints, and sends each
+ * log that may need a repair (a suspect) to the log's owner. The second half, the owner's rescuer, looks for symptoms
+ * in that log, repairs them, and counts the repairs.
  */
 import type { ScannerStatus } from '../api/types.ts';
 import type { CheckpointRow, KeyOf } from '../storage/tables.ts';
@@ -11,7 +12,10 @@ export interface Suspect extends KeyOf<'checkpoint'> {
   readonly stalledIds: readonly number[];
   /** Whether the completion cursor should have moved on, because the task at the cursor is not open. */
   readonly isCursorStuck: boolean;
-  /** An overdue delayed task that the promoter would miss, because it is due before the checkpoint's `wakeAt`. */
+  /**
+   * An overdue delayed task that the delayed promoter would miss. The promoter starts reading at the checkpoint's
+   * `wakeAt`, and this task is due before that.
+   */
   readonly hidden?: KeyOf<'delayed'>;
   readonly isUnindexed: boolean;
 }

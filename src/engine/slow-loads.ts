@@ -1,7 +1,7 @@
 /**
- * A slow load is the load of a topic whose open tasks take many reads. Services load the topics of all tenants in
- * batches. So a slow load runs apart from its batch, and a service waits for it only briefly (Q10). A call that needs
- * the topic waits until the end.
+ * A slow load is the load of a topic whose open tasks take many reads. Services load topics in batches that mix
+ * tenants, so one such topic would delay all others. A slow load therefore runs apart from its batch, and a service
+ * waits for it only briefly (Q10). A call that needs the topic waits until the load ends.
  */
 import type { Environment } from '../api/environment.ts';
 import { KNOBS } from '../core/knobs.ts';
@@ -66,8 +66,8 @@ export class SlowLoads {
   }
 
   /**
-   * Waits for the slow loads among some topics.
-   * @param maySkip whether to stop waiting when a load is overdue
+   * Waits for the slow loads of these topics, if they have any.
+   * @param maySkip whether to stop waiting for a load that has run for `KNOBS.slowLoadMs`
    * @throws TopicsLoadingError with the skipped topics; the errors of the loads
    */
   async waitFor(topics: readonly string[], maySkip: boolean): Promise<void> {

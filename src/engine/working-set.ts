@@ -30,7 +30,7 @@ export class WorkingSet {
   /** The bytes of large rows that were loaded since the last wait for memory. */
   #loadedBytes = 0;
   #hasLoadedSlowly = false;
-  /** Whether the call has given up its pin after a slow load, so that the topic may need another one. */
+  /** Whether the call has given up its pin after a slow load. The topic may then be evicted, and must load again. */
   #mayRepeatSlowLoad = false;
 
   /** @param maxBytes the maximum bytes of large rows to load */
@@ -79,7 +79,7 @@ export class WorkingSet {
    * Releases the reservation before a wait for a slow load, or for another call's write of large content. Other calls
    * may need the memory. A call keeps its reservation during its own write, because the write holds the loaded rows.
    *
-   * A repeated slow load keeps the reservation. Otherwise the call could livelock: it would lose the topic while it
+   * The call also keeps it if it must repeat a slow load. Otherwise it could livelock: it would lose the topic while it
    * waits for memory, and lose the memory while it waits for the topic.
    */
   #releaseBeforeLongWait(requests: readonly LoadRequest[]): void {
@@ -102,7 +102,8 @@ export class WorkingSet {
   #reserve(topic: string, bytes: number): Promise<void> | null {
     if (bytes < KNOBS.leastReservedBytes || bytes <= this.#reservedBytes) return null;
     const grown = Math.max(bytes, 2 * this.#reservedBytes);
-    // Releases first. Two calls that each hold a part of the budget while they wait for more could deadlock.
+    // Releases the old reservation first. Two calls that each held a part of the budget while they waited for more
+    // could deadlock.
     this.release();
     this.#reservedBytes = grown;
     return this.#loader.budget.rows.reserve(topic, grown);

@@ -167,7 +167,8 @@ export async function createServer(queue: Queue, options: ServerOptions = {}): P
   addSchemas(app);
   handleErrors(app, log);
   readsJson(app);
-  // Handles `Expect: 100-continue` as a normal request, so that Node does not ask for the body before admission.
+  // Handles `Expect: 100-continue` as a normal request. Otherwise Node would ask the client for the body before the
+  // server has checked its budgets.
   app.server.on('checkContinue', (request, response) => app.server.emit('request', request, response));
   guardRequests(app, context, options);
   controlAccess(app, context, queue, keys, options.peers);

@@ -33,8 +33,9 @@ export function apiKeys(engine: Engine): KeyStore {
     readKeys: () =>
       withApiErrors(async (): Promise<StoredKeys> => {
         const version = await readVersion();
-        // A page may show a change that is not durable yet, so this waits for its commit. Otherwise a keyring could
-        // cache a change that is then rolled back. It would never reload, because the version has not changed.
+        // If the keys have changed since `version` was read, a page may show a change that is not durable yet.
+        // `confirm` then waits for its commit. Otherwise a keyring could cache a change that is later rolled back. It
+        // would never reload the keys, because the rollback also restores the version.
         const confirm = () => engine.execute(latestVersion, (latest) => latest !== version);
         return { version, keys: await keysIn(store, confirm) };
       }),

@@ -11,7 +11,7 @@ const LONGEST_WAIT_MS = 5_000;
 
 /**
  * Waits until the memory has room for more topics, unless all of `names` are resident. Call it before the first
- * decision, so that the waiting call pins no topic.
+ * decision, so that the waiting call keeps no topic from being evicted.
  * @throws QueueError `busy`; the errors of a commit
  */
 export async function untilRoomFor(engine: Engine, names: readonly string[]): Promise<void> {
@@ -21,7 +21,7 @@ export async function untilRoomFor(engine: Engine, names: readonly string[]): Pr
     if (engine.scheduler.waiters.isStopped) throw new QueueError('shutting-down');
     if (env.monotonic() > deadline)
       throw new QueueError('busy', 'Topics with due work fill the memory of the server; try again in a moment');
-    // Eviction runs only after commits.
+    // Starts a commit to free memory, because eviction runs only after commits.
     await commits.join();
     if (memory.isOverfull(true)) await pause(env, POLL_MS);
     // Resumes the waiting calls one by one. Together they would stall the server, and overfill the memory further.

@@ -20,7 +20,7 @@ export async function configure(engine: Engine, name: string, patch: SettingsPat
   if (!isPrefix(checkTopics(name))) {
     return engine.execute(() => {
       const topic = state.topic(name);
-      // Only a new topic needs room, so that an operator can still pause the others.
+      // A full store refuses only new topics, so that an operator can still pause existing ones.
       if (!topic.isKnown && engine.store.isFull()) throw new QueueError('store-full');
       changeTopic(state, topic, patched(topic.own, topic.settings, state.prefixes.inheritedBy(name), patch), {});
       return infoOf(engine, topic);
@@ -29,7 +29,8 @@ export async function configure(engine: Engine, name: string, patch: SettingsPat
   const changing = withAllPrefixes(engine, () => {
     const before = state.prefixes.ownOf(name);
     const own = patched(before, state.prefixes.settingsOf(name), state.prefixes.inheritedBy(name), patch);
-    // Index entries depend on these two settings: the active index on `ordered`, and the timer index on `retentionMs`.
+    // A new revision makes the prefix walker correct the index entries of the prefix's topics. Only two settings need
+    // that: the active index depends on `ordered`, and the timer index on `retentionMs`.
     const movesEntries = own.ordered !== before.ordered || own.retentionMs !== before.retentionMs;
     const revision = movesEntries ? nextChange(engine) : state.prefixes.revisionOf(name);
     changePrefix(engine, name, { settings: JSON.stringify(own), revision }, patch.paused === true);
@@ -48,7 +49,8 @@ function patched(own: Own, all: TopicSettings, inherited: TopicSettings, patch: 
   const next = merged(own, checkSettings(all, inherited, patch));
   if (patch.ifOwn === undefined) return next;
   const changed = differences(own, merged(own, checkChanges(patch.ifOwn, '/ifOwn')));
-  // A patch that changes nothing succeeds, so that a caller can repeat it after a lost answer.
+  // Refuses the patch if the settings differ from those that the caller expects (`ifOwn`). A patch that changes nothing
+  // succeeds anyway, so that a caller can repeat it after a lost answer.
   if (changed.length > 0 && differences(own, next).length > 0)
     throw new QueueError('settings-conflict', `Another call has changed ${changed.join(', ')} meanwhile.`);
   return next;

@@ -64,7 +64,8 @@ export async function setSchedule(
   checkScheduleName(name);
   const topic = checkTopic(input.topic);
   const settings = await settingsOf(engine, topic);
-  // A pause accepts the stored priority, also if the topic's `bands` have changed and no longer allow it.
+  // A call that pauses the schedule may repeat its stored priority, even if the topic's priority `bands` no longer
+  // allow it. Otherwise the call would fail validation, and the schedule would keep firing.
   const hasStoredPriority = (): boolean => state.get('schedule', { name })?.priority === input.priority;
   const isPause = input.paused === true && input.priority !== undefined && (await engine.execute(hasStoredPriority));
   await engine.topicScan.checkedPause(topic);
@@ -80,7 +81,7 @@ export async function setSchedule(
     // an operator's pause.
     const definition = input.paused === undefined && before !== null ? { ...given, paused: before.paused } : given;
     if (before !== null && isSame(before, definition)) return before;
-    // A paused schedule has no timer, and so takes its memory only when it is resumed.
+    // Checks that the memory has room for the schedule's timer. A paused schedule has none, so a resume is checked too.
     if (before === null || (before.paused && !definition.paused)) engine.memory.checkRoom('new schedules');
     if (seenAt !== null && before === null) throw scheduleNotFound(name);
     if (seenAt !== null && before?.updatedAt !== seenAt)
@@ -193,7 +194,8 @@ async function fireLocked(engine: Engine, name: string, log: QueueLogger): Promi
     }
     // If the store is full, the firings stay due and are retried. Any other refusal, such as a full topic, skips them.
     if (refused?.code === 'store-full') return postpone(engine, row, refused.detail);
-    // Late firings get one retry. After an outage, the task expirer may not have reached the topic yet.
+    // If the topic is full, late firings get one retry. After an outage, the topic may be full of expired tasks that
+    // the task expirer has not ended yet.
     if (refused?.code === 'topic-full' && due.times[0]! < now - RETRY_MS && row.refusal !== MAY_HAVE_ROOM)
       return postpone(engine, row, MAY_HAVE_ROOM);
     const missed = due.missed + refusals.length;
@@ -223,7 +225,7 @@ async function fireLocked(engine: Engine, name: string, log: QueueLogger): Promi
 }
 
 /**
- * Evaluates a schedule's pattern. Call it in a step, because it takes milliseconds after an outage (Q10).
+ * Finds the due firings of a schedule. Call it in a step, because after a long outage it takes milliseconds (Q10).
  * @returns null if the schedule is deleted or paused
  */
 function withDueFirings(row: ScheduleRow | null, now: number) {
@@ -303,7 +305,7 @@ function stateAfterChange(
   const nextAt = paused ? null : timetable.next(after);
   // Forgets the last runs if the schedule's topic changes, because a task id is valid only in its own topic.
   const lastTasks = row.topic === topic ? row.lastTasks : '';
-  // Counts the postponed firings that this change skips.
+  // Counts firings as missed if they were refused and wait for a retry, but this change drops them.
   const skipped = row.refusal === null || (keepsTimes && !paused) ? undefined : withDueFirings(row, now)?.due;
   const missed = row.missed + (skipped === undefined ? 0 : skipped.missed + skipped.times.length);
   const changes = { updatedAt: now, firedUpTo, nextAt, lastTasks, missed, refusal: null };

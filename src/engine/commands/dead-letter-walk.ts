@@ -15,7 +15,10 @@ import { acrossTopics } from './across-topics.ts';
 interface WalkOptions {
   /** Selects the letters with this kind of failure. Default: all. */
   readonly reason?: string | undefined;
-  /** Ends the walk at this many changed letters, which `change` must not exceed. Topics then go one at a time. */
+  /**
+   * Ends the walk when this many letters are changed. The callback `change` must itself stay within this limit. With a
+   * limit, the topics are walked one at a time.
+   */
   readonly limit?: number | undefined;
   readonly signal?: AbortSignal | undefined;
 }
@@ -39,7 +42,8 @@ export async function walkDeadLetters(
   let changed = 0;
   /** The longest common prefix of the walked topics' names. It selects the cached queries to clear afterwards. */
   let begin: string | undefined;
-  // Lets small topics run in parallel, while the walk holds only about the rows of one step (Q10).
+  // Limits the rows that all topics of the walk hold at once to about one step (Q10). Small topics still run in
+  // parallel.
   const rows = new FairSemaphore(KNOBS.stepRows);
   const failures: unknown[] = [];
   const isOver = (): boolean => failures.length > 0 || changed === limit;
@@ -109,7 +113,8 @@ async function withReason(engine: Engine, page: readonly KeyOf<'task'>[], reason
   };
   while (matches.length < page.length) {
     await steps.turn(page[0]!.topic);
-    // A match must be durable. After a rollback, a letter with another reason could get the same id.
+    // Waits for a commit if a letter matches, because the letter may not be durable yet. After a rollback, a letter
+    // with another reason could get the same id, and would be changed by mistake.
     matches.push(...(await engine.execute(examineSlice, (slice) => slice.includes(true))));
   }
   return page.filter((_, index) => matches[index]);

@@ -78,7 +78,7 @@ export async function enqueueMany(
     for (const [topic, fault] of faultsOf(error)) faults.set(topic, fault);
     return faults.size > known;
   };
-  // A topic with a fault may fail to load.
+  // Uses default settings for a topic with an unreadable row, because loading that topic could fail again.
   const settingsOf = (topic: string) => (faults.has(topic) ? DEFAULT_SETTINGS : state.topic(topic).settings);
   const decideOn = ({ topic: topicName, position }: Item, task: Checked, isTopicFull: boolean): EnqueueResult => {
     if (task instanceof QueueError) return refusal(task);
@@ -121,7 +121,10 @@ export async function enqueueMany(
   return results;
 }
 
-/** The size of a step. Many prefixes make it smaller, because each has a row of counts to load and write (Q10). */
+/**
+ * The number of items in one step. It is smaller if the topics have many prefixes, because each prefix has a row of
+ * counts to load and write (Q10).
+ */
 function itemsPerStep(items: readonly Item[]): number {
   const prefixes = new Set([...new Set(items.map(({ topic }) => topic))].flatMap(prefixesOf));
   return Math.ceil(items.length / Math.max(1, Math.round(prefixes.size / KNOBS.prefixesPerEnqueue)));

@@ -54,7 +54,10 @@ export interface Call {
    * order.
    */
   readonly isTopicFull?: boolean;
-  /** Whether the call is a retry without a receipt. Only message ids can then detect the tasks of an earlier try. */
+  /**
+   * Whether the call is a retry, and names no producer (see `receipts.ts`). Only message ids can then detect the tasks
+   * of an earlier try.
+   */
   readonly isRetry: boolean;
 }
 
@@ -265,7 +268,8 @@ function insert(
 function messageRow({ state }: Engine, topic: Topic, messageId: string, { onDuplicate }: CheckedTask, now: number) {
   const key = { topic: topic.name, key: messageIdKey(messageId) };
   let row = state.get('message', key);
-  // Keeps the message id taken if its task has survived a purge (see `hasSurvived`).
+  // A purge has freed the message ids, but this id's task was enqueued during the purge and is still alive (see
+  // `hasSurvived`). Moves the id to the current generation, so that it stays taken.
   if (row?.settledAt === null && row.generation < topic.generation && resolvePointer(state, topic, row.key, null)) {
     state.put('message', row, changed(row, { generation: topic.generation }));
     row = state.get('message', key);
@@ -277,8 +281,9 @@ function messageRow({ state }: Engine, topic: Topic, messageId: string, { onDupl
     row = state.get('message', key);
   }
   if (row?.settledAt !== null) return row;
-  // Skips reading the task, as crawlers send mostly duplicates. Even if it has expired, the dedup window keeps its id.
-  // That does not hold for a held task, which may have expired long ago: no timer ends it.
+  // Saves the read of the earlier task where possible, because crawlers send mostly duplicates. Even if that task has
+  // just expired, the dedup window still blocks its id. A debounced task that waits (see `HELD`) must be read: no timer
+  // ends it, so it may have expired long ago.
   const mayHaveEnded = topic.settings.dedupWindowMs === 0 || topic.row?.purging === 1 || row.heldBy !== null;
   if (onDuplicate === 'keep' && !mayHaveEnded) return row;
   // The earlier task may be expired or purged, although its row has not ended yet. Ends it now. Otherwise the new task

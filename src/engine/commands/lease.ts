@@ -49,7 +49,10 @@ interface Call {
   readonly shares: Map<Topic, Share>;
   /** The number of purged or expired tasks that the call has ended. */
   ended: number;
-  /** The cost of skips, in rows: `KNOBS.stepRows` for a long run of settled tasks, and 1 for an unleasable log. */
+  /**
+   * The work spent on skipping, counted in rows. A long run of settled tasks adds `KNOBS.stepRows`, and each
+   * `skipUnleasableLog` adds 1.
+   */
   skipped: number;
   /** The last topic in which the call has ended or skipped tasks. */
   cleaned: Topic | null;
@@ -57,7 +60,7 @@ interface Call {
   bytes: number;
   readonly maxBytes: number;
   readonly misses: LoadRequest[];
-  /** Whether the call has used up `KNOBS.leaseLoads`. It then loads rows only if it has no task yet. */
+  /** Whether the call has loaded rows `KNOBS.leaseLoads` times. It then loads more only if it has no task yet. */
   readonly isOutOfLoads: boolean;
   /** The number of tasks that the call expects to lease once the rows in `misses` are loaded. */
   expected: number;
@@ -67,7 +70,10 @@ interface Call {
   hasMetBlocked: boolean;
 }
 
-/** Replaces `ANSWER_BYTES` as the size limit of a lease call while `KNOBS.grantedBytes` is exceeded. */
+/**
+ * The smaller size limit of a lease call while too many leased rows wait to be parsed (`KNOBS.grantedBytes`). The usual
+ * limit is `ANSWER_BYTES`.
+ */
 const BACKLOGGED_BYTES = ANSWER_BYTES / 64;
 
 /**
@@ -80,7 +86,8 @@ export function lease(engine: Engine, asked: CheckedLease, loads = 0): readonly 
   const request = withinKeyShare(engine, asked);
   const { env, state, scheduler, feeder } = engine;
   if (engine.commits.isLate) {
-    // Leases nothing while commits are stalled. The lease could run out before it is stored and reaches the worker.
+    // Leases nothing while the store counts as down. The lease could run out before it is stored and reaches the
+    // worker.
     if (request.waitMs === 0) throw new QueueError('store-unavailable');
     return [];
   }
@@ -169,8 +176,8 @@ const isFull = (call: Call): boolean =>
   call.tasks.length + call.expected >= call.request.max || call.bytes >= call.maxBytes || hasCleanedStep(call);
 
 /**
- * If ending or skipping tasks has cut the call short, the last such topic loses its round-robin turns. Otherwise it
- * would stay first, and block the other topics until all those tasks are gone (Q8).
+ * Sends a topic to the back of the round robin if the call has used up its budget on that topic's purged, expired or
+ * settled tasks. Otherwise the topic would stay first, and block the others until all those tasks are gone (Q8).
  */
 function chargeCleaning({ feeder }: Engine, call: Call, selection: Selection): void {
   if (call.cleaned !== null && (hasCleanedStep(call) || (call.tasks.length === 0 && isFull(call))))
@@ -229,9 +236,10 @@ function takeByTier(engine: Engine, call: Call, width: number): boolean {
     }
     if (loadOrEnd(call)) break;
     chargeCleaning(engine, call, selection);
-    // Less urgent tasks must not overtake a declined one.
+    // Stops if a task of this tier was too large or could not be prefetched. Lower tiers must not overtake it.
     if (topics.some((topic) => call.shares.get(topic)?.isDeclined)) break;
-    // Nor may they overtake this tier's topics beyond `width`, if the first ones had purged or expired tasks.
+    // Also stops if only the first `width` topics were tried, and the call has ended or skipped tasks. This tier may
+    // have more ready topics, which lower tiers must not overtake.
     if (topics.length === width && call.cleaned !== null) break;
     call.awaitsFeeder =
       !isFull(call) && (call.tasks.length > 0 || !isPrefetching(call)) && feeder.expectsMore(selection);
@@ -240,12 +248,16 @@ function takeByTier(engine: Engine, call: Call, width: number): boolean {
   return mayHaveMore;
 }
 
-/** Returns a topic's logs from a tier up, highest first. The search of a higher tier may have missed the topic (Q7). */
+/**
+ * Returns a topic's logs of tier `lowest` and above, the highest first. It includes the higher tiers, because their
+ * searches may have missed this topic, and its more urgent tasks must still come first (Q7).
+ */
 const logsFrom = ({ logs }: Share, lowest: number): readonly Log[] =>
   logs.filter(({ tier }) => tier >= lowest).sort((a, b) => b.tier - a.tier);
 
 /**
- * Leases tasks for `order: 'fair'`, by weighted round robin. A turn of a large call has several tasks.
+ * Leases tasks for `order: 'fair'`, by weighted round robin. If the call asks for many tasks, a topic gives several in
+ * each turn.
  * @param width the maximum number of ready topics to try
  * @returns whether more topics may be ready
  */
@@ -273,8 +285,9 @@ function takeInRounds(engine: Engine, call: Call, width: number): boolean {
   }
   for (const { topic, count } of shares)
     if (count > 0) feeder.countTurns(request, topic, Math.ceil(count / tasksPerTurn));
-  // After several rounds, the loop above has left each topic at the beginning of a round. Counting the last round again
-  // makes the next call go on where this one has ended. Otherwise the same topics would get that round in each call.
+  // If the call took several rounds, the last one may have reached only some topics. Counting its turns again moves
+  // those topics behind the others, so the next call goes on where this one has ended. Otherwise the same topics would
+  // get the extra round in each call.
   if (lastRound !== firstRound) {
     for (const { share, turns } of lastRound.filter(({ share, turns }) => turns > 0 && !share.topic.isParked))
       scheduler.readyTopics.countTurns(share.topic, request.tiers, turns, state.undo);
@@ -403,7 +416,8 @@ function nextTask(engine: Engine, call: Call, log: Log, wanted: number): TaskRow
   if (retry === undefined || row === undefined) return undefined;
   if (retry === null && row === null) skipUnleasableLog(engine, call, log);
   if (retry === null || row === null) return retry ?? row;
-  // A time in the future comes from a clock that was ahead. New tasks would overtake such a retry until then.
+  // A retry whose time lies in the future counts as older. That time comes from a clock that was ahead, and new tasks
+  // would otherwise overtake the retry until then.
   const isOlder = retry.changedAt < row.changedAt || retry.changedAt > call.now;
   return log.topic.settings.ordered || isOlder ? retry : row;
 }
@@ -476,8 +490,9 @@ function leaseTask({ state }: Engine, call: Call, log: Log, row: TaskRow): void 
 }
 
 /**
- * Picks the calls for `tierShare`. The fractions of its multiples spread evenly, also if one takes only each n-th. With
- * a fixed period, the share could always fall on a worker that asks only for urgent tasks.
+ * Picks the lease calls that start with the least recently served tier (the setting `tierShare`). The fractional parts
+ * of this number's multiples spread evenly, even over every n-th call. With a fixed period, the picked calls could all
+ * come from a worker that asks only for urgent tasks, and the lower tiers would starve.
  */
 const GOLDEN_RATIO = (1 + Math.sqrt(5)) / 2;
 

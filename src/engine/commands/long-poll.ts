@@ -70,7 +70,7 @@ class LongPoll {
   #activeSince: number;
   #failedReads = 0;
   #state: PollState = { name: 'leasing' };
-  /** Resolves the promise that `#onWoken` has returned last. */
+  /** Tells the scheduler whether the woken call has leased tasks. It resolves the last promise from `#onWoken`. */
   #reportOutcome: ((hasLeased: boolean) => void) | undefined;
 
   constructor(engine: Engine, request: CheckedLease, signal: AbortSignal | undefined) {
@@ -225,8 +225,8 @@ const turnToLoad = ({ steps }: Engine, miss: CacheMiss): Promise<void> | null =>
 const hasSeveralTopics = ({ names, prefixes }: CheckedLease): boolean => prefixes.length > 0 || names?.length !== 1;
 
 /**
- * Reports topics that are too damaged to load as unavailable, so that a call goes on with its other topics. Only a
- * resident topic can be quarantined. Returns any other error unchanged.
+ * Converts the error for topics that are too damaged to load into `TopicsUnavailableError`, so that a call goes on with
+ * its other topics. A quarantine cannot do that here, as it needs a resident topic. Returns other errors unchanged.
  */
 function asUnavailable({ state }: Engine, request: CheckedLease, error: unknown): unknown {
   const topics = [...faultsOf(error).keys()].filter((name) => !state.topics.has(name));
@@ -368,7 +368,8 @@ function readyByTier(engine: Engine, request: CheckedLease): readonly number[] {
     left = Math.max(0, left - ready);
   }
   if (!isByTier && left === request.max) feeder.noteShortage(request);
-  // Calls `fill` after `feeder.parked` has dropped the empty topics from `Feed.line`. A full line starts no search.
+  // Lets the feeder search for more parked topics. This must come after `feeder.parked` has dropped the emptied topics
+  // from the feeds' queues, because a feed with a full queue does not search.
   state.undo.afterDecision(() => void feeder.fill(request));
   return left < request.max ? counts : [];
 }

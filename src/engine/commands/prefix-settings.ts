@@ -65,7 +65,7 @@ export function putSlot(engine: Engine, slot: number, columns: typeof FREE_SLOT)
   state.undo.record(() => env.soon(() => void reschedulePrefix(engine, prefix)));
 }
 
-/** Restarts the timer of the prefix cleaner, if the prefix has no settings left. */
+/** If a prefix has no settings left, restarts the timer after which the prefix cleaner frees its row. */
 export function cleanLater({ state, emptyPrefixes, env }: Engine, prefix: string): void {
   if (state.prefixes.emptyRowOf(prefix) === null) return;
   emptyPrefixes.clear(prefix);
@@ -75,7 +75,8 @@ export function cleanLater({ state, emptyPrefixes, env }: Engine, prefix: string
 /** Reads the settings of all prefixes, unless none has changed since the last read. */
 export async function refreshPrefixes(engine: Engine, log: QueueLogger): Promise<void> {
   const { prefixes } = engine.state;
-  // Trusts `refreshedVersion` only if that change was not rolled back, because a later change may reuse its number.
+  // Skips the full read if the stored change counter is the same as at the last refresh (`refreshedVersion`). That test
+  // is unsafe if the change with that number was rolled back, because a later change may reuse the number.
   if (prefixes.refreshedVersion !== null && prefixes.refreshedVersion <= prefixes.slots.changes) {
     const [marker] = await engine.store.read('prefix', [PREFIXES_VERSION]);
     if ((marker?.version ?? 0) === prefixes.refreshedVersion) return;
@@ -109,8 +110,8 @@ export async function applyPrefix(engine: Engine, row: PrefixRow): Promise<void>
 }
 
 /**
- * Applies a prefix's new settings to its topics: recomputes their timers and readiness, and starts the prefix walker if
- * needed.
+ * Applies a prefix's new settings to its topics: recomputes their timers and readiness. If their index entries may be
+ * outdated, it also starts the prefix walker, which corrects them.
  */
 export async function reschedulePrefix(engine: Engine, name: string): Promise<void> {
   const { state, feeder, topicScan, walkPrefixes } = engine;

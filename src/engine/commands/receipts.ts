@@ -153,7 +153,8 @@ export class Receipt {
   /** Replaces the stored receipt, if the call had new sequence numbers. */
   save(isStoreFull: boolean): void {
     // Refused calls must take no space (Q10). So a full store gets no receipt, and a call without an accepted task gets
-    // no new row. A deduplicated task counts as accepted. Otherwise a retry after the dedup window would enqueue it.
+    // no new row. A deduplicated task counts as accepted: without a receipt, a retry after the dedup window would
+    // enqueue it.
     if (!this.#hasNewEntries || isStoreFull || (this.#row === null && !this.#hasAccepted)) return;
     const last = this.#entries.at(-1)![0];
     this.#state.put('producer', this.#row, {

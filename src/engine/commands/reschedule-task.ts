@@ -28,7 +28,8 @@ export function reschedule(
   // Reads the clock only once. The due time is part of a delayed task's key, and must not change when the decision runs
   // again.
   const askedAt = env.now();
-  // Checked only once too: a large payload is written between two runs, and may fill the store.
+  // Checks for a full store only once. The task's own large payload is written between two runs of the decision, and
+  // may fill the store. The second run must not fail for that.
   const isStoreFull = engine.store.isFull();
   let due: number | null = null;
   const locate = (topic: Topic, now: number) => {
@@ -46,8 +47,8 @@ export function reschedule(
       const rule = `a time before the task expires (${time(task.expiresAt)}, by its ttlMs)`;
       throw invalid(`/${field}`, change[field], rule, '0');
     }
-    // A held task must keep waiting for the running task with its message id (Q6). So the new due time goes into
-    // `heldDueAt`, which applies when that task has ended.
+    // A debounced task (see `HELD`) must keep waiting for the running task with its message id (Q6). So the new due
+    // time goes into `heldDueAt`, which applies when the running task has ended.
     if (due !== null && isHeld(task)) {
       const message = state.get('message', { topic: topic.name, key: messageIdKey(task.messageId!) })!;
       state.put('message', message, changed(message, { heldDueAt: due }));

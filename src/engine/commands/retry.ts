@@ -20,8 +20,8 @@ import { cancelPurged, deadLetter, move, tierIn } from '../state/transitions.ts'
 
 /**
  * An ordered topic keeps retries in their original rows, to preserve their order. Each takes memory, so their number is
- * limited to this or `KNOBS.retriesInPlace`, whichever is larger (Q10). A topic can exceed the limit only with tasks
- * that were leased before it became ordered.
+ * limited to this constant or `KNOBS.retriesInPlace`, whichever is larger (Q10). Further retries move to new rows. That
+ * can only happen with tasks that were leased before the topic became ordered.
  */
 const ORDERED_RETRIES = TIERS * ORDERED_LEASE_TASKS;
 
@@ -50,9 +50,9 @@ export function lapse(engine: Engine, topic: Topic, row: TaskRow, now: number): 
 }
 
 /**
- * Returns the failure of a lease that has run out. After its first lapse, a task is ready at once. Later lapses have
- * the usual back-off, less the time of the lease. Otherwise an outage that crashes workers would use up all attempts in
- * minutes.
+ * Returns the failure for a lease that has run out (a lapse). After its first lapse, a task is ready at once. Later
+ * lapses get the usual back-off, counted from the start of the lease. Without a back-off, an outage that crashes
+ * workers would use up all attempts in minutes.
  */
 function failureOf({ settings }: Topic, row: TaskRow, now: number): Failure {
   // Derives the due time from the row alone, so that reruns of the decision agree (see `receivedAt` in `settle.ts`).

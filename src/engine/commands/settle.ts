@@ -58,8 +58,8 @@ interface Item<K extends Kind = Kind> {
   readonly receivedAt: number;
   readonly jitter: number;
   /**
-   * Whether the store was full when the call arrived. Always false for a report without a payload. A later check could
-   * refuse the report because its own payload has just filled the store.
+   * Whether the store was full when the call arrived. Always false for a report without a payload. It is checked this
+   * early, because a later check could refuse a report whose own payload has just filled the store.
    */
   readonly isStoreFull: boolean;
 }
@@ -176,7 +176,10 @@ const isUnreadable = (error: unknown): boolean =>
  */
 const HISTORY_SHARE = 1 / 400;
 
-/** Applies as many reports as fit into a step: all, unless tasks are large or over 400 are nacks or releases. */
+/**
+ * Applies as many reports as fit into a step, at most `maxItems`. Usually all fit. The exceptions are large tasks, and
+ * calls with more than 400 nacks and releases.
+ */
 function settleStep(engine: Engine, items: readonly Item[], maxItems: number) {
   const { state, env } = engine;
   const sorted = inTopicOrder(state, items);
@@ -200,7 +203,8 @@ function settleStep(engine: Engine, items: readonly Item[], maxItems: number) {
 
 /**
  * Keeps an ordered topic in order after a refused report has left its task leased. If the call also acks later tasks of
- * the same lease, releases the later tasks. Otherwise they would overtake the task, which may run again.
+ * the same lease call, this function releases them. Otherwise they would be completed before the task of the refused
+ * report, which may run again.
  */
 function keepOrder(engine: Engine, items: readonly Item[], refusedAt: number, now: number): void {
   const { kind, token } = items[refusedAt]!;

@@ -15,12 +15,15 @@ import type { Feed } from './prefix-feed.ts';
 
 /** The maximum number of feeds that read at the same time: in all, and for one API key. */
 const CONCURRENT_STEPS = { all: 4, ofKey: 2 };
-/** The most memory that a feed takes for the name of one topic, and the share of the topic budget for all feeds. */
+/**
+ * `bytes` is the most memory that a feed needs for one topic name. All feeds together may take `share` of the budget
+ * for resident topics.
+ */
 const NAMES = { bytes: 660, share: 1 / 4 };
-/** The cache measures its feeds again when they may have grown by this share of its capacity. */
+/** The cache adds up the sizes of its feeds again when they may have grown by this share of its capacity. */
 const RECOUNT_SHARE = 1 / 16;
 
-/** One API key's share of the steps and the cache. */
+/** One API key's share of the concurrent index reads (`steps`) and of the cache. */
 interface KeyShare {
   readonly key: string;
   readonly steps: Semaphore;
@@ -32,15 +35,18 @@ export class FeedCache {
   readonly #feeds = new Map<string, Feed>();
   readonly #byPrefix = new PrefixIndex<Feed>();
   readonly #byKey = new Map<string, KeyShare>();
-  /** An evicted feed stays in this map, because it may still be reading for a waiting call. */
+  /** The API key that each feed counts towards. An evicted feed keeps its entry, because it may still be reading. */
   readonly #shareOf = new WeakMap<Feed, KeyShare>();
   readonly #steps = new Semaphore(CONCURRENT_STEPS.all);
   /** When each feed was last used, as a value of `#uses`. */
   readonly #usedAt = new WeakMap<Feed, number>();
   #uses = 0;
-  /** The capacity, in topic names. Names need their own budget, because a feed keeps those of evicted topics. */
+  /**
+   * The capacity, in topic names. The names need their own budget, because feeds keep them after an eviction of their
+   * topics.
+   */
   readonly #capacity: number;
-  /** An upper bound for the growth since the last measurement. */
+  /** An upper bound for the number of names that were added since `makeRoom` last added up the feeds' sizes. */
   #growth = 0;
 
   /** @param topicBytes the budget for resident topics */
@@ -53,13 +59,14 @@ export class FeedCache {
   }
 
   /**
-   * Returns the feeds whose prefix selects a topic. Each change of the topic may visit them all, so this method evicts
-   * those beyond `KNOBS.feedsPerTopic` (Q10).
+   * Returns the feeds whose prefix matches a topic. Each change of the topic may have to update all of them. To bound
+   * that work, this method evicts feeds if there are more than `KNOBS.feedsPerTopic` (Q10).
    */
   of(topic: string): readonly Feed[] {
     const feeds = [...this.#byPrefix.of(topic)];
     if (feeds.length <= KNOBS.feedsPerTopic) return feeds;
-    // Takes from the keys with the most feeds. Each keeps enough for a lease by priority: one feed for each tier.
+    // Evicts from the API keys with the most feeds. Each key keeps `TIERS` feeds, because a lease by priority needs one
+    // for each tier.
     const surplus = this.#oldestFirst(feeds, () => 1)
       .filter(({ feed, ofKey }) => ofKey > TIERS && feed.stepping === null)
       .sort((a, b) => b.ofKey - a.ofKey);
@@ -75,8 +82,9 @@ export class FeedCache {
   }
 
   /**
-   * Evicts feeds while they exceed the capacity (Q10). Feeds that are reading do not count: `checkRoom` bounds them.
-   * @param growth an upper bound for the names that the caller adds
+   * Evicts feeds until their topic names fit the capacity (Q10). It ignores feeds that read the index or wait to read
+   * it, because `checkRoom` limits their number.
+   * @param growth an upper bound for the number of names that the caller adds
    */
   makeRoom(growth: number): void {
     this.#growth += growth;
@@ -95,11 +103,11 @@ export class FeedCache {
     }
   }
 
-  /** Counts a feed's names. Even an empty feed has a size, so at most `KNOBS.selections` feeds fit. */
+  /** A feed's size, in topic names. Small feeds get a minimum size, so at most `KNOBS.selections` feeds fit. */
   readonly sizeOf = ({ line, newcomers }: Feed): number =>
     Math.max(line.size + newcomers.size, this.#capacity / KNOBS.selections);
 
-  /** Runs a step of a feed when both its API key and the server have a free slot. So one key cannot take all slots. */
+  /** Runs a feed's index read once it is within two concurrency limits: that of its API key, and that of the server. */
   run(feed: Feed, step: () => Promise<void>): Promise<void> {
     const run = () => this.#steps.run(step);
     return this.#shareOf.get(feed)?.steps.run(run) ?? run();
@@ -131,7 +139,10 @@ export class FeedCache {
     return feed;
   }
 
-  /** Sorts feeds, the least recently used first. `ofKey` is the size of a feed plus all newer ones of its API key. */
+  /**
+   * Sorts feeds, the least recently used first. Each feed's `ofKey` is the total size of that feed and of the more
+   * recently used feeds of the same API key.
+   */
   #oldestFirst(feeds: readonly Feed[], sizeOf: (feed: Feed) => number): { feed: Feed; ofKey: number }[] {
     const sizes = new Map<KeyShare | undefined, number>();
     const withSize = (feed: Feed) => {

@@ -1,12 +1,12 @@
 /**
  * The feeder gives parked topics their turns (Q8). A *parked* topic has ready tasks, but is not in `ReadyTopics`, where
- * lease calls look. It was evicted, or was loaded for something other than a lease.
+ * lease calls look. It is either not resident, or was loaded and has not been unparked yet.
  *
  * If a lease call names a parked topic, the topic is simply loaded. If the call asks for a prefix, a *feed*
  * (`prefix-feed.ts`) searches the active index for parked topics. Each read is a *step*. The topics that the feed finds
- * wait in a queue, its *line*.
+ * wait in its queue, `Feed.line`.
  *
- * Lease calls take from the lines and from the ready topics in turn. So no parked topic starves, and a new task in a
+ * Lease calls take from these queues and from the ready topics in turn. So no parked topic starves, and a new task in a
  * ready topic does not wait behind ten million parked topics.
  */
 import { LRUCache } from 'lru-cache';
@@ -39,13 +39,19 @@ export class Feeder {
   readonly #engine: ParkingContext;
   readonly #feeds: FeedCache;
   readonly #onFailure: (error: unknown) => void;
-  /** The number of lease calls for each selection. It decides whether parked or ready topics come first. */
+  /**
+   * Counts the lease calls for each combination of topics, prefixes and tiers. `first` uses the count to alternate
+   * between parked and ready topics.
+   */
   readonly #calls = new LRUCache<string, number>({
     maxSize: KNOBS.selectionBytes,
     sizeCalculation: (_, name) => 100 + name.length,
   });
   #turns = 0;
-  /** The feeds that are running a step, or pausing after one. A feed can occur twice. */
+  /**
+   * The feeds that are reading the index, or pausing after a read. `strandedWaiter` checks them. The entries are
+   * wrapper objects, because a feed's next read can begin before its previous entry is removed.
+   */
   readonly #searches = new Set<{ readonly feed: Feed }>();
   readonly retryTimer: TimerQueue<'all'>;
 
@@ -69,8 +75,8 @@ export class Feeder {
    */
   fill(request: Request): Promise<unknown> | null {
     const steps: Promise<void>[] = [];
-    // The request's prefixes share one page of topics. If each loaded a full page, the topics could be evicted again
-    // before they get their turns.
+    // Divides one page of topics among the request's prefixes. If each prefix loaded a full page, the topics could be
+    // evicted again before they get their turns.
     const share = (topics: number): number => Math.ceil(topics / request.prefixes.length);
     for (const feed of this.#feedsOf(request)) {
       if (feed.line.size >= share(Math.min(request.max, KNOBS.indexPageTopics)) || feed.isComplete) continue;
@@ -85,8 +91,8 @@ export class Feeder {
   }
 
   /**
-   * Whether a feed of a request may soon find a topic, although its line is empty.
-   * @param steps see `Feed.isPromising`
+   * Whether a feed of a request has no topic queued, but is likely to find one soon.
+   * @param steps how many index reads in a row may find nothing before a feed no longer counts (`Feed.isPromising`)
    */
   isSearching(request: Request, steps: number): boolean {
     return this.#feedsOf(request).some((feed) => feed.line.size === 0 && feed.isPromising(steps));
@@ -101,7 +107,7 @@ export class Feeder {
     return this.#feedsOfTiers(selection).some((feed) => feed.isPromising(KNOBS.prioritySteps));
   }
 
-  /** Whether a selection may have more parked topics than `parked` returns for this count. */
+  /** Whether `parked(selection, count)` may leave out topics: the feeds have queued more, or expect to find more. */
   hasMore(selection: Selection, count: number): boolean {
     if (this.#engine.shards.areAllLoaded) return false;
     const inLine = this.#feedsOfTiers(selection).reduce((sum, { line }) => sum + line.size, 0);
@@ -125,7 +131,8 @@ export class Feeder {
     const feeds = shards.areAllLoaded ? [] : this.#feedsOfTiers(selection);
     if (feeds.length === 0) return named.length === 0 ? ready : [...ready, ...named].sort(byLastLease).slice(0, count);
     const inLine = this.#frontOfLines(feeds, selection, count);
-    // Calls that only prefetch count separately. If they alternated with the others, those would always get one order.
+    // Calls that only prefetch get a counter of their own. A worker may alternate between them and normal calls. With a
+    // shared counter, its normal calls would then always get the same order of parked and ready topics.
     const kind = isPrefetchOnly(selection) ? 'ahead' : '';
     const name = [kind, ...feeds.map((feed) => feed.name), ...(selection.names ?? [])].join('\n');
     // The counter for a new list of topic names starts at a hash. If it started at 0, a worker that names different
@@ -133,8 +140,8 @@ export class Feeder {
     const call = this.#calls.get(name) ?? (selection.names?.length ? fnv1a(name) : 0);
     state.undo.afterDecision(() => this.#calls.set(name, call + 1));
     if (ready.length + named.length < count) this.noteShortage(selection);
-    // Alternates two orders. Parked and ready topics swap places after each call. Among the parked topics, those that
-    // the call names and those from the feeds' lines swap places after every second call.
+    // Parked and ready topics take turns to come first, call by call. Among the parked topics, those that the call
+    // names and those that feeds have found swap places after every second call.
     const parked = interleave(call % 4 < 2 ? [named, inLine] : [inLine, named], count);
     return interleave(call % 2 === 0 ? [parked, ready] : [ready, parked], count);
   }
@@ -185,8 +192,8 @@ export class Feeder {
   }
 
   /**
-   * Records that a topic has used some round-robin turns, in the lines and among the ready topics. Call it inside the
-   * decision.
+   * Records that a topic has used some round-robin turns, both in the feeds' queues and among the ready topics. Call it
+   * inside the decision.
    */
   countTurns(selection: Selection, topic: Topic, turns: number): void {
     const { state, scheduler, shards } = this.#engine;
@@ -204,12 +211,13 @@ export class Feeder {
 
   /**
    * Decides whether a leasable parked topic joins the ready topics at once, instead of waiting until a feed reaches it.
-   * It joins if it cannot overtake many other parked topics, because one of its feeds is in one of these states:
-   * - Its lease calls have found too few ready topics (`Feed.room`).
-   * - Its last step has found nothing.
-   * - It has found all parked topics of the shard.
+   * It joins only if it is unlikely to overtake many other parked topics. That holds if, for one of its feeds:
+   * - Lease calls have found too few ready topics (`Feed.room`).
+   * - The last index read has found nothing.
+   * - All parked topics of the shard have been found.
    *
-   * A topic with turns left in a feed's line rejoins that line instead.
+   * If the topic has left a feed's queue with unused turns, it returns to that queue, and that feed does not count
+   * here.
    */
   admits(topic: Topic): boolean {
     const feeds = this.#feedsMissing(topic).filter((feed) => !feed.rejoin(topic));
@@ -220,7 +228,7 @@ export class Feeder {
   }
 
   /**
-   * Unparks a topic that gets a new task, if the topic is small or busy. Call it inside the decision.
+   * Unparks a topic that gets a new task, if it has few ready tasks or changes often. Call it inside the decision.
    *
    * One old ready task is enough to park a topic when it is loaded. Without this method, all new tasks of that topic
    * would wait until a feed reaches it.
@@ -244,15 +252,16 @@ export class Feeder {
     const { scheduler } = this.#engine;
     if (!scheduler.isLeasable(topic, null)) return;
     for (const feed of this.#feedsMissing(topic)) feed.invalidate(topic.shard);
-    // Wakes all calls, because some may lease elsewhere, and the scheduler cannot offer an evicted topic again.
+    // Wakes all calls that wait for the topic, not just one. A woken call may lease from another topic instead, and the
+    // scheduler cannot pass the wake-up on for a topic that is no longer resident.
     scheduler.waiters.offer(topic, Number.POSITIVE_INFINITY);
   }
 
   /** Whether a feed has finished its search without finding this log's ready tasks. Used to detect lost wake-ups. */
   hasPassedOver(topic: string, { tier, ready, lane }: Pick<Log, 'tier' | 'ready' | 'lane'>, shard: number): boolean {
     if (tier >= TIERS || ready <= 0 || lane === null || this.#engine.scheduler.isBackingOff(topic)) return false;
-    // In a fully loaded shard, all active topics should be in memory, so feeds do not search its index. No feed will
-    // find a parked log there.
+    // Feeds do not search the shards in `shards.loaded`, because all active topics of those shards should be resident
+    // and unparked. So no feed will find a parked log there.
     if (this.#engine.shards.loaded.has(shard)) return true;
     return this.#feeds
       .of(topic)
@@ -260,8 +269,8 @@ export class Feeder {
   }
 
   /**
-   * Returns a call that waits for a parked log's ready tasks, although no search or retry will wake it. Used to detect
-   * lost wake-ups.
+   * Returns a lease call that waits although a parked log has ready tasks for it, and that no search or retry will
+   * wake. Used to detect lost wake-ups.
    */
   strandedWaiter(topic: string, { tier, ready, lane }: Pick<Log, 'tier' | 'ready' | 'lane'>): Waiter | null {
     const { scheduler, commits } = this.#engine;
@@ -269,15 +278,16 @@ export class Feeder {
     if (commits.isLate || scheduler.waiters.hasWoken || this.retryTimer.size > 0) return null;
     const isSearched = [...this.#searches].some(({ feed }) => topic.startsWith(feed.prefix));
     const [waiter = null] = scheduler.waiters.of(topic, 1 << lane);
-    // A search does not help a waiter that names the topic. Such waiters come first, so one check is enough.
+    // A feed's search does not wake a call that asks for the topic by name. `waiters.of` lists such calls first, so it
+    // is enough to check the first call.
     return !isSearched || waiter?.request.names?.includes(topic) ? waiter : null;
   }
 
   /**
    * Makes a request's feeds drop their queued topics, and reread their stored positions (`round-positions.ts`).
    *
-   * Call it when a lease call fails to read a shard's position. No topic of that shard can be leased without the
-   * position. If those topics stayed queued, every call would fail. The feeds then refill only from readable shards.
+   * Call it when a lease call fails to read a feed's position in a shard. A lease of a queued topic updates that row,
+   * so every call would fail while the shard's topics stay queued. The feeds refill only from readable shards.
    */
   resume(request: Request): void {
     const { scheduler, shards } = this.#engine;
@@ -315,17 +325,17 @@ export class Feeder {
     this.retryTimer.stop();
   }
 
-  /** The feeds that select a topic, and do not have it in their line. */
+  /** The feeds for whose prefix and tiers a topic has ready tasks, but which have not queued the topic. */
   #feedsMissing(topic: Topic): readonly Feed[] {
     return this.#feeds.of(topic.name).filter((feed) => topic.hasReady(feed.tiers) && !feed.line.has(topic.name));
   }
 
-  /** Returns `count` topics of the feeds' lines, round robin. The least recently served feed comes first. */
+  /** Returns up to `count` topics from the feeds' queues, round robin. The least recently served feed comes first. */
   #frontOfLines(feeds: readonly Feed[], selection: Selection, count: number): readonly Topic[] {
     const waiting = feeds.filter(({ line }) => line.size > 0).sort((a, b) => a.servedAt - b.servedAt);
     const share = Math.ceil(count / waiting.length);
     const fronts: (readonly Topic[])[] = [];
-    // A line may hold only topics that are no longer leasable. The next feed then takes its place.
+    // All queued topics of a feed may have ceased to be leasable. The loop then tries the next feed instead.
     while (waiting.length > 0 && fronts.length < count) {
       const found = forAll(waiting.splice(0, count - fronts.length), (feed) => this.#frontOf(feed, selection, share));
       fronts.push(...found.filter(({ length }) => length > 0));
@@ -353,14 +363,15 @@ export class Feeder {
   }
 
   /**
-   * Starts a step of a feed, unless one is running. If the line is still empty afterwards, more steps follow for as
-   * long as lease calls want the feed.
+   * Starts an index read of a feed, unless one is running. If the feed has no topic queued afterwards, more reads
+   * follow for as long as lease calls need the feed.
    */
   #step(feed: Feed, topics: number): Promise<void> {
     if (feed.stepping !== null) return feed.stepping;
     const { env, scheduler, topicScan } = this.#engine;
     const step = async (): Promise<void> => {
-      // A stop waits for all lease calls, and they may have queued thousands of steps.
+      // Fails at once during a shutdown. The shutdown waits for all lease calls, and they may have queued thousands of
+      // index reads.
       if (scheduler.waiters.isStopped) throw new QueueError('shutting-down');
       await feed.step(topics);
     };
@@ -388,10 +399,11 @@ export class Feeder {
   }
 
   /**
-   * Wakes a feed's waiting calls after a step has found a topic. The topic may be empty by now, because calls of
-   * other feeds can lease from it. The wake-up is still needed: only this feed's calls clear its line and resume it.
+   * Wakes the calls that wait for a feed, after its index read has found a topic. Calls of other feeds may have emptied
+   * that topic meanwhile. The wake-up is needed even then, because only this feed's own calls drop the topic from its
+   * queue and start the next read.
    *
-   * Wakes one call first. Wakes the others only if no new step has begun after `KNOBS.wokenCallMs`.
+   * Wakes one call first. Wakes the others only if no new read has begun after `KNOBS.wokenCallMs`.
    */
   async #wakeCallsOf(feed: Feed, found: string): Promise<void> {
     const { env, scheduler } = this.#engine;

@@ -54,7 +54,7 @@ export function entryFault(log: CheckpointRow): string | null {
   const { lane, timerAt } = log;
   const exact = [laneOf(log, false), laneOf(log, true)];
   const isStale = exact[0] === OTHER_LANE && lane !== null;
-  // `exact` has two lanes, one for each value of `ordered`. That setting may have changed since `lane` was stored.
+  // Accepts the lane for either value of the setting `ordered`, which may have changed since `lane` was stored.
   if (!isStale && !exact.includes(lane)) return `its lane is ${lane}, not ${exact[0]}`;
   const hasWork = log.leased + (log.tier === DELAYED_TIER ? 0 : log.delayed) > 0 || log.trimMarks !== null;
   const needsTimer = isActive(log) && (hasWork || waitingDueAt(log) !== NEVER);
@@ -68,7 +68,10 @@ export function waitingDueAt({ tier, scanCursor, nextId, wakeAt }: Omit<Checkpoi
 }
 
 export class IndexEntries {
-  /** True while `update` runs. It changes no task, so the engine skips `Scheduler.update`, except for parked topics. */
+  /**
+   * True while `update` runs. It changes no task, so the engine skips `Scheduler.update` for the topics that it edits,
+   * unless they are parked.
+   */
   isUpdating = false;
   readonly #engine: Context;
   /** The topics whose `lane` and `timerAt` the next commit brings fully up to date. */

@@ -19,7 +19,7 @@ import { readPosition, storePosition } from './round-positions.ts';
 import { deleteSurplus } from './surplus-entries.ts';
 import { withAvailableTopics } from './with-topics.ts';
 
-/** How many newly ready topics (`newcomers.ts`) a step may add to `Feed.line`, as a share of the topics it loads. */
+/** How many newly ready topics (`newcomers.ts`) one index read may queue, as a share of the topics that it loads. */
 const NEWCOMER_SHARE = 0.1;
 
 /**
@@ -45,7 +45,10 @@ interface LineEntry {
   turns: number;
 }
 
-/** The result of reading an index page. `skipped`: all its topics were too new for this scan (`listedLaterMs`). */
+/**
+ * The result of reading an index page. `found`: it had a leasable topic. `skipped`: all its topics were left to the
+ * next scan, because they entered the index after this one began (`KNOBS.listedLaterMs`).
+ */
 type PageOutcome = 'found' | 'skipped' | 'empty';
 
 export class Feed {
@@ -57,26 +60,26 @@ export class Feed {
   readonly newcomers = new Newcomers();
   /** How many more parked topics the feed may admit to the ready topics. See `Feeder.admits`. */
   room = 0;
-  /** When a topic of this line last had a turn, as a value of the feeder's turn counter. */
+  /** When one of the feed's queued topics last had a turn, as a value of the feeder's turn counter. */
   servedAt = LONG_AGO;
   /** When a call last needed more topics, in monotonic time. */
   wantedAt = 0;
-  /** The number of steps that have begun. */
+  /** The number of index reads (calls of `step`) that have begun. */
   steps = 0;
-  /** The number of steps in a row that have found no topic. */
+  /** The number of index reads in a row that have found no leasable topic. */
   emptySteps = 0;
   /** Settles when the running step has ended. Null: no step is running. */
   stepping: Promise<void> | null = null;
   readonly #engine: ParkingContext;
   readonly #lanes: number;
   readonly #rounds = new Map<number, Round>();
-  /** The topics that left `line` with unused turns, usually because they hit a limit. `rejoin` puts them back. */
+  /** The topics that left the feed's queue with unused turns, usually because they hit a limit. See `rejoin`. */
   readonly #interrupted = new WeakMap<Topic, LineEntry>();
-  /** Whether the last step read an index page whose topics were all too new for this round (`listedLaterMs`). */
+  /** Whether the last `step` left a whole index page to the next scan, as too new (`KNOBS.listedLaterMs`). */
   #isSkipping = false;
-  /** Whether the topics that the round skips as too new are likely to be leasable. `#readPage` loads a few to tell. */
+  /** Whether the topics that the scan skips as too new are likely to be leasable. `#readPage` loads a few to tell. */
   #areSkippedLeasable = true;
-  /** How many more topics this step may move from `newcomers` to `line`. */
+  /** How many more topics the running `step` may move from `newcomers` into the feed's queue. */
   #newcomerRoom = 0;
 
   constructor(engine: ParkingContext, name: string, prefix: string, tiers: ReadonlySet<number> | null) {
@@ -105,28 +108,29 @@ export class Feed {
 
   /**
    * Whether an unfinished search is likely to find more topics soon. That holds in two cases:
-   * - Fewer than `steps` steps in a row have found nothing.
-   * - The round is skipping leasable topics as too new. The next round will find them.
+   * - Fewer than `steps` index reads in a row have found nothing.
+   * - The scan is skipping leasable topics, because they entered the index after it began. The next scan will find
+   *   them.
    */
   isPromising(steps: number): boolean {
     return (this.emptySteps < steps || (this.#isSkipping && this.#areSkippedLeasable)) && !this.isComplete;
   }
 
-  /** Takes a topic that is not leasable out of the line. */
+  /** Removes a topic that is not leasable from the feed's queue. If it has begun its turns, it can `rejoin` later. */
   drop(name: string): void {
     const [entry, topic] = [this.line.get(name), this.#engine.state.topics.get(name)];
     if (entry !== undefined && entry.turns > 0 && topic !== undefined) this.#interrupted.set(topic, entry);
     this.line.delete(name);
   }
 
-  /** Lets a topic that is leasable again rejoin the line, if it has turns left. @returns whether it has rejoined */
+  /** Queues a topic again if `drop` has removed it in the middle of its turns. @returns whether it has rejoined */
   rejoin(topic: Topic): boolean {
     const entry = this.#interrupted.get(topic);
     if (entry !== undefined) this.line.set(topic.name, entry);
     return this.#interrupted.delete(topic);
   }
 
-  /** Notes that a shard may have a leasable parked topic that the feed has missed. Another round will follow. */
+  /** Notes that the feed may have missed a leasable parked topic in a shard, so that it scans that shard again. */
   invalidate(shard: number): void {
     const round = this.#rounds.get(shard);
     if (round !== undefined) round.isStale = true;
@@ -141,8 +145,8 @@ export class Feed {
   }
 
   /**
-   * Records, in the running decision, that a topic has used some turns. After `weight` turns, the topic leaves the
-   * line.
+   * Records, in the running decision, that a topic has used some round-robin turns. After `weight` turns, the topic
+   * leaves the feed's queue.
    */
   countTurns(topic: Topic, turns: number): void {
     const { state } = this.#engine;
@@ -163,8 +167,9 @@ export class Feed {
   }
 
   /**
-   * Reads one index page of each shard whose round is not complete.
-   * @param topics the number of topics to load. The feed doubles it for each empty step
+   * Reads one page of the active index in each shard that may have more topics for this feed.
+   * @param topics the number of topics to load from all shards. It doubles with each of the `emptySteps`, up to
+   * `KNOBS.indexPageTopics`
    */
   async step(topics: number): Promise<void> {
     this.steps++;
@@ -178,7 +183,7 @@ export class Feed {
     for (const result of results) if (result.status === 'rejected') throw result.reason;
   }
 
-  /** Reads one index page, and adds its leasable topics to the line. */
+  /** Reads one index page, and queues its leasable topics. */
   async #readPage(shard: number, limit: number): Promise<PageOutcome> {
     const engine = this.#engine;
     const { state, store, env, scheduler, commits } = engine;
@@ -188,8 +193,9 @@ export class Feed {
     const selected = entries.filter(({ topic }) => topic.startsWith(this.prefix));
     const isLater = (at: number): boolean => at > round.startedAt + KNOBS.listedLaterMs && at <= env.now();
     const earlier = round.isStale ? selected.filter(({ listedAt }) => !isLater(listedAt)) : selected;
-    // A stale round leaves new index entries to the next round (`listedLaterMs`). That could idle workers for minutes.
-    // So the feed unparks up to `room` topics if it skips a whole page while `line` is empty.
+    // If another scan will follow (`isStale`), this scan leaves new index entries to it (`KNOBS.listedLaterMs`).
+    // Workers could idle for minutes until then. So if the feed skips a whole page and has no topic queued, it unparks
+    // up to `room` topics of that page.
     const skipsAll = earlier.length === 0 && selected.length > 0;
     const admitted = skipsAll && this.line.size === 0 ? selected.slice(0, Math.max(0, this.room)) : [];
     this.room -= admitted.length;
@@ -200,8 +206,8 @@ export class Feed {
     const finishPage = (topics: readonly Topic[]): void => {
       if (this.#rounds.get(shard) !== round) return;
       const leasable = topics.filter((topic) => scheduler.isLeasable(topic, this.tiers));
-      // Moves `newcomers` into `line` only if this page has a leasable topic too. Newcomers may have no tasks left. If
-      // they alone filled `line`, the feed would stop searching with nothing to lease.
+      // Queues `newcomers` only if this page has a leasable topic too. Newcomers may have no tasks left. If the queue
+      // held only such topics, the feed would stop searching with nothing to lease.
       if (!skipsAll && leasable.length > 0 && this.#newcomerRoom > 0) this.#addNewcomers();
       for (const topic of leasable) {
         if (skipsAll) scheduler.admit(topic);
@@ -239,7 +245,7 @@ export class Feed {
     this.#newcomerRoom = 0;
   }
 
-  /** Adds a leasable topic to the line, unless it is there already. */
+  /** Queues a leasable topic, unless it is queued already, and offers it to the waiting calls. */
   #addToLine(topic: Topic, { startedAt }: Round): void {
     const { scheduler } = this.#engine;
     if (this.line.has(topic.name)) return;
@@ -248,8 +254,8 @@ export class Feed {
   }
 
   /**
-   * Handles the topics of an index page that were not loaded. A topic that is still loading joins the line once it is
-   * resident (Q8). An unavailable topic backs off, and the feed searches again afterwards.
+   * Handles the topics of an index page that were not loaded. A topic that is still loading is queued once it is
+   * resident (Q8). An unavailable topic is skipped for a moment, and then the feed searches for it again.
    */
   #onSkipped(error: TopicsUnavailableError, round: Round): void {
     this.#engine.backOff(error);
@@ -264,7 +270,8 @@ export class Feed {
   }
 
   /**
-   * Moves a round forward, skipping paused prefixes.
+   * Moves the scan to its next page, skipping paused prefixes. At the end of the feed's prefix, the scan completes, or
+   * restarts if it may have missed a topic.
    * @param next where the next page of the index begins. Null: the index has ended
    */
   #advance(round: Round, next: string | null): void {
@@ -283,7 +290,7 @@ export class Feed {
     Object.assign(round, { from: this.prefix, startedAt: this.#engine.env.now(), isStale: false, isComplete: false });
   }
 
-  /** Begins the feed's first round of a shard at the stored position, which a former owner may have written (Q8). */
+  /** Begins the feed's first scan of a shard at the stored position, which a former owner may have written (Q8). */
   async #resume(shard: number): Promise<Round> {
     const { state, env, shards } = this.#engine;
     const stored = await this.#engine.execute(

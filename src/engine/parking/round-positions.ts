@@ -1,8 +1,9 @@
 /**
- * The table `round` stores how far each feed has come, so that a new owner resumes its round (Q8).
+ * The table `round` stores how far each feed has scanned the active index. A new owner of the shard resumes the scan
+ * there, so that topics with late names get their turn too (Q8).
  *
- * Callers choose the selections, so the table must be bounded. It is a set-associative cache: a hash of the feed's name
- * selects a set of rows, and a new feed replaces the least recently written row of that set.
+ * Lease calls can create any number of feeds, so the table must be bounded. It is a set-associative cache: a hash of
+ * the feed's name selects a set of rows, and a new feed replaces the least recently written row of that set.
  */
 import { KNOBS } from '../../core/knobs.ts';
 import { bucketOf } from '../../core/message-keys.ts';

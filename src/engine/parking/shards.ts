@@ -17,8 +17,9 @@ import type { TimerReader } from './timer-reader.ts';
 import { withAvailableTopics } from './with-topics.ts';
 
 /**
- * How long a failover waits for the warm-up, and again for the first timers. They then go on in the background.
- * Otherwise one partition that times out would hold up all topics of the shards.
+ * How long a failover waits for the preload of active topics (`#warmUp`), and then again for the first timers. After
+ * that, the work goes on in the background. Otherwise one partition that times out would hold up all topics of the
+ * shards.
  */
 const ENTER_WAIT_MS = 2_000;
 
@@ -36,7 +37,9 @@ export class Shards {
    * identifies the run, because a shard may leave and return while its old warm-up still reads.
    */
   readonly #warming = new Map<number, readonly number[]>();
-  /** The served shards whose first timers are not read yet. Each value identifies the `enter` call that reads them. */
+  /**
+   * The served shards whose first timers are not read yet. As in `#warming`, each value identifies one `enter` call.
+   */
   readonly #entering = new Map<number, readonly number[]>();
   readonly #engine: Context;
 

@@ -7,7 +7,7 @@ import { within } from '../../core/runtime.ts';
 import type { ActiveEntry } from '../../storage/indexes.ts';
 import type { ParkingContext } from './context.ts';
 
-/** How long a search waits for the deletions. They then go on alone, so that a slow partition holds up no lease. */
+/** How long a search waits for the deletions. They continue in the background, so a slow partition delays no lease. */
 const WAIT_MS = 100;
 
 /**
@@ -23,7 +23,8 @@ export async function deleteSurplus(
   if (!engine.commits.isRemote) return;
   const logs = entries.flatMap(({ topic: name, listedAt }) => {
     const topic = engine.state.topics.get(name);
-    // Skips a topic that has changed since its load, because that change may have deleted the entry.
+    // Skips a placeholder (`listedAt` 0), which is not a real entry. Also skips a topic that has changed since its
+    // load, because that change may have deleted the entry.
     if (listedAt === 0 || topic?.commits !== 0) return [];
     const isListed = topic.logs.some(({ lane }) => lane !== null && lanes & (1 << lane));
     return isListed ? [] : topic.logs.map(({ tier }) => ({ topic: name, tier }));

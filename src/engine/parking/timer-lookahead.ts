@@ -95,7 +95,7 @@ export class TimerLookahead {
   #positionIn(shard: number): TimerEntry | null {
     const { timerReader, env } = this.#engine;
     const [reader, own] = [timerReader.positionIn(shard), this.#positions.get(shard)];
-    // Uses the timer reader's position if `own` lies in the future, which happens when the clock is set back.
+    // Uses the timer reader's position if the look-ahead's own lies in the future, because the clock was set back.
     if (reader === null || own === undefined || own.timerAt > env.now() + 1) return reader;
     return compareTimers(own, reader) > 0 ? own : reader;
   }

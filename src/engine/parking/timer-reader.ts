@@ -8,8 +8,9 @@
  * The reader stores its position as `timersFrom`, but never beyond a fired timer that is still in the index. So after a
  * crash, the next owner reads that timer again.
  *
- * The reader skips a topic that the store cannot read now, so that the later timers fire. It retries that topic later.
- * It does not wait for a slow load either. While the reader lags, `timer-lookahead.ts` serves other tenants.
+ * If the store cannot read a topic now, the reader skips it and retries it later, so that the later timers fire. For
+ * the same reason it waits only briefly for a slow load. While the reader lags, `timer-lookahead.ts` loads the due
+ * topics of other tenants.
  */
 import { KNOBS } from '../../core/knobs.ts';
 import type { TimerEntry } from '../../storage/indexes.ts';
@@ -40,9 +41,12 @@ interface ShardTimers {
   skippedAt: number;
   /** When the reader returns to `skippedAt`, in monotonic time. */
   returnAt: number;
-  /** The due timers whose topics are in a slow load. */
+  /** The due timers whose topics are still loading in the background (`slow-loads.ts`). */
   readonly loading: Set<TimerEntry>;
-  /** A resident topic's timer counts as fired up to this time. The reader may not have read all such timers yet. */
+  /**
+   * When the latest read of the index began. A resident topic's timer at or before this time counts as fired, even if
+   * the reader has not reached its entry yet.
+   */
   firedUpTo: number;
   /** The resident topics whose stored timer is at or before `firedUpTo`, and has not been replaced yet. */
   readonly fired: Set<Topic>;
@@ -60,7 +64,7 @@ function timerOf({ logs }: Topic): number {
   return first;
 }
 
-/** The time before which the reader has loaded the topics of all timers. */
+/** The reader has loaded the topic of every timer that is earlier than this time. */
 function loadedUpTo({ position, skippedAt, loading }: ShardTimers): number {
   let first = Math.min(position.timerAt, skippedAt);
   for (const { timerAt } of loading) first = Math.min(first, timerAt);
@@ -76,7 +80,7 @@ export class TimerReader {
   readonly #shards = new Map<number, ShardTimers>();
   /** The time of each shard's next step. */
   readonly #steps: TimerQueue<number>;
-  /** Since when a due step has waited for room in memory. */
+  /** When the reader began to pause, because too many loaded topics wait for services. Infinity: it is not paused. */
   #pausedAt = NEVER;
 
   /** @param onDue gets the shards with due timers, and must call `step` for each */
@@ -125,7 +129,7 @@ export class TimerReader {
     return [...this.#shards.values()].some((timers) => isLagging(timers) && loadedUpTo(timers) <= timers.enteredAt);
   }
 
-  /** Notes that a due step must wait. `lagMs` includes that wait, which ends with the next step. */
+  /** Notes that the reader must pause although timers are due. `lagMs` includes the pause until the next `step`. */
   notePause(): void {
     this.#pausedAt = Math.min(this.#pausedAt, this.#engine.env.now());
   }
@@ -145,7 +149,7 @@ export class TimerReader {
   willRetry(shard: number): boolean {
     const timers = this.#shards.get(shard);
     if (timers === undefined || !hasSkipped(timers)) return false;
-    // The retry may lie further ahead than the longest pause, if the clock was set back.
+    // Does not count a retry that is scheduled far beyond the longest pause. That happens if the clock was set back.
     return (
       timers.loading.size > 0 || (this.#steps.get(shard)?.at ?? NEVER) < this.#engine.env.now() + 5 * RETURN.mostMs
     );

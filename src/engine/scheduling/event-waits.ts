@@ -9,7 +9,10 @@ import { addTo, deleteFrom } from '../util/set-index.ts';
 type Turn = (topic: string) => Promise<void>;
 
 interface Waiter {
-  /** Null: the call is already woken. Resolving a promise again is slow, and a purge would do so 1,000 times. */
+  /**
+   * Null once the call is woken, so that later events skip it. Resolving a promise again is slow, and a purge can fire
+   * 1,000 events for one call.
+   */
   wake: (() => void) | null;
 }
 
@@ -56,7 +59,8 @@ export class EventWaits {
         const value = await read();
         if (isDone(value)) return value;
         await promise;
-        // Waits before `finally` unsubscribes, which is slow for 1,000 events.
+        // Waits for a turn in the step scheduler before `finally` runs, because unsubscribing from 1,000 events is
+        // slow. Many woken calls must not all do that at once.
         await this.#turn(topic);
       } finally {
         for (const event of events) deleteFrom(this.#waiting, event, waiter);

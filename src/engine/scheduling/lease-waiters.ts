@@ -62,7 +62,9 @@ const ANY_TIER = tierBits(null);
 /** The tiers that a waiter asks for, as a bit set. */
 const tiersOf = ({ request }: Waiter): number => tierBits(request.tiers);
 
-/** A bit beyond those of the tiers. In `#exhausted`, it says that all waiters of a group are woken. */
+/**
+ * A flag in the bit sets of `#exhausted`, above the bits of the tiers. It says that a group's waiters are all woken.
+ */
 const ALL_WOKEN = 1 << TIERS;
 
 export class LeaseWaiters {
@@ -155,7 +157,8 @@ export class LeaseWaiters {
     }
     const tiers = topic.readyTiers;
     const groups = this.#unexhaustedGroupsOf(topic.name, tiers);
-    // The group that has waited longest comes first. Otherwise one group would get all leases that a limit allows.
+    // Starts with the group whose first waiter has waited longest. Otherwise, in a topic with a rate or concurrency
+    // limit, the same group would get every lease.
     groups.sort(([a], [b]) => this.#all.get(a!)! - this.#all.get(b!)!);
     let left = ready;
     for (const isPeer of [false, true]) {
@@ -203,9 +206,10 @@ export class LeaseWaiters {
   }
 
   /**
-   * Serves the woken waiters, one API key after the other. It then offers their topics again, and repeats until no more
-   * waiters wake. Waiters with over `KNOBS.wideSearches` searches share the budget `KNOBS.searchesPerCommit`. Once it
-   * is used up, they stay woken until the next commit.
+   * Serves the woken waiters, with their API keys taking turns. It then offers their topics again, and repeats until no
+   * more waiters wake. Waiters that name many topics or prefixes (over `KNOBS.wideSearches` searches) are slow to
+   * serve, and share the budget `KNOBS.searchesPerCommit`. Once it is used up, the remaining ones wait for the next
+   * commit.
    * @param isFull whether the commit has no room for more leases. All remaining waiters then stay woken
    */
   serve(isFull: () => boolean): void {
@@ -275,7 +279,7 @@ export class LeaseWaiters {
     return tiers;
   }
 
-  /** Returns the groups that select a topic, and may have a waiter to wake for one of these bits of `#exhausted`. */
+  /** Returns the groups that select a topic, except those that `#exhausted` has marked for all of `bits`. */
   #unexhaustedGroupsOf(topic: string, bits: number): Group[] {
     return this.#groupsOf(topic).filter((group) => (bits & ~(this.#exhausted.get(group) ?? 0)) !== 0);
   }

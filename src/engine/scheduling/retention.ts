@@ -21,7 +21,10 @@ const windowMs = ({ topic }: Log): number => topic.settings.retentionMs / 16;
 const trimTime = (log: Log, { at, spanMs }: TrimMark): number =>
   at + Math.max(spanMs, windowMs(log)) + log.topic.settings.retentionMs;
 
-/** `TrimMark.spanMs` is extended up to this far beyond now, so that the next settlements need not update the mark. */
+/**
+ * When a trim mark is extended, its window reaches up to this far into the future. The settlements in that time then
+ * need not update the mark.
+ */
 const SPAN_STEP_MS = 10_000;
 const spanUntil = (log: Log, at: number, now: number): number =>
   Math.floor(Math.min(windowMs(log), now - at + SPAN_STEP_MS));

@@ -126,11 +126,12 @@ export class Scheduler {
         if (topic !== undefined) [topic, topic].forEach(offerAgain);
       });
     };
-    // Waits for the woken call's decision. Otherwise each waiting call would wake, and hit the same cache miss.
+    // Waits for the woken call's decision before it offers the topic again. Otherwise each waiting call would wake, and
+    // hit the same cache miss.
     const undecided = async (topic: Topic, hasLeased: Promise<boolean>): Promise<void> => {
       if (await within(env, KNOBS.wokenCallMs, hasLeased, false)) offerAgain(topic);
-      // The call is slow, or has leased nothing. Wakes all calls once, because with `offerAgain`, calls that cannot use
-      // the topic could wake each other for ever.
+      // The call is slow, or has leased nothing, so this wakes all calls for the topic once. With `offerAgain` instead,
+      // calls that cannot use the topic could wake each other for ever.
       else if (topic.isServed && this.isLeasable(topic, null)) this.waiters.wakeFor(topic.name);
     };
     this.waiters = new LeaseWaiters({ woken: on.woken, offerAgain, toldPeer, undecided });
@@ -243,8 +244,8 @@ export class Scheduler {
     let waitingAt = Number.POSITIVE_INFINITY;
     for (const { open, wakeAt, expiries, scanCursor, nextId } of logs) {
       if (open !== null) openAt = Math.min(openAt, open.nextAt);
-      // Rounds `wakeAt` up to a tick if the log has `expiries`, so that the task expirer runs at most once per tick.
-      // Each run is costly, because it checks all blocks in `expiries`.
+      // `wakeAt` is when a waiting task may next expire. If the log tracks expiry times per block of ids (`expiries`),
+      // each run of the task expirer must check all blocks. Rounding up to a tick then limits how often it runs.
       if (wakeAt !== null && scanCursor < nextId)
         waitingAt = Math.min(waitingAt, expiries === null ? wakeAt : nextTick(wakeAt));
     }

@@ -1,6 +1,6 @@
 /**
- * A sleeping service waits for some time in the middle of a step. Each sleep has its own system timer, so that one lost
- * timer cannot stop the completion scanner too.
+ * Tracks the services that sleep in the middle of their work. Each sleep has its own system timer. The completion
+ * scanner repairs lost timers, and it sleeps here too, so it must not depend on a timer that others share.
  */
 import type { Environment } from '../../api/environment.ts';
 import { isOverdue } from '../scanner-messages.ts';

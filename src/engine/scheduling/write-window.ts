@@ -57,8 +57,8 @@ export class WriteWindow {
       // Fails at once during an outage. Otherwise each batch of waiting steps would wait for its own time-out.
       if (this.#engine.commits.isLate) throw new QueueError('store-unavailable');
     };
-    // A step with `loadedBytes` holds read budget that other tenants need. So it reserves under '' (no tenant), and
-    // does not wait behind its own tenant's steps. That frees the budget sooner.
+    // A step with `loadedBytes` holds a part of the read budget, which other tenants need. So it queues under the name
+    // '' (no tenant) instead of behind its own tenant's steps, and frees the budget sooner.
     const beforeRerun = (loadedBytes: number) =>
       this.#engine.steps.resume().then(() => reserve(loadedBytes > 0 ? '' : topic, loadedBytes));
     try {

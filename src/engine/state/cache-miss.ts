@@ -25,7 +25,10 @@ export interface RangeRequest {
   readonly limit: number;
 }
 
-/** Asks for a topic. With `maySkip`, a slow load fails the decision instead of delaying it (see `slow-loads.ts`). */
+/**
+ * Asks for the load of a topic. A background job sets `maySkip`, so that it can go on with other topics: a slow load
+ * then fails its decision instead of delaying it (`slow-loads.ts`).
+ */
 export interface TopicRequest {
   readonly topic: string;
   readonly maySkip?: boolean;

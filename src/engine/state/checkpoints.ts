@@ -132,8 +132,8 @@ function trackExpiry(state: State, log: Log, before: TaskRow | null, row: TaskRo
   if (log.expiries === null) return;
   const block = blockOf(row.id);
   const known = log.expiries.timeOf(block);
-  // `known - 1` makes the block's entry change whenever a task's expiry is shortened. The task expirer may have just
-  // read the old expiry. It scans the block again if the entry has changed.
+  // If a task's expiry is shortened, `known - 1` forces a change of the block's time in `expiries`. The task expirer
+  // may have just read the task's old expiry, and only a changed time makes it scan the block again.
   const isShortened = before !== null && at < (dueTime(before) ?? Number.POSITIVE_INFINITY);
   if (at < known || isShortened) log.expiries.set(block, Math.min(at, known - 1), state.undo);
 }

@@ -36,7 +36,7 @@ export class ContentWriteAhead {
   readonly #store: Pick<Store, 'writeAhead' | 'shards'>;
   readonly #monotonic: () => number;
   readonly #pending = new Map<object, Pending>();
-  /** The last waiting call of each log. */
+  /** For each log, the last waiting call that appends to it. The next call for that log waits behind this one. */
   readonly #last = new Map<string, Pending>();
 
   constructor(store: Pick<Store, 'writeAhead' | 'shards'>, monotonic: () => number) {
@@ -54,7 +54,7 @@ export class ContentWriteAhead {
     if (wait !== null) throw new CacheMiss([wait]);
   }
 
-  /** Returns the write that a call must wait for, its own or an earlier call's. Null: there is none. */
+  /** Returns the write that a call must wait for, and starts it if it is the call's own. Null: there is none. */
   #check(call: object, changes: readonly Change[]): WriteRequest | null {
     const pending = this.#pending.get(call);
     if (changes.length === 0 || pending?.release) return null;

@@ -30,9 +30,11 @@ const SETTINGS_SHARE = { usual: 0.75, urgent: 1 };
  */
 const KEY_PREFIX_SETTINGS = { bytes: 1_500_000, share: 1 / 32 };
 /**
- * Memory is overfull when topics take these multiples of their budget. Eviction runs only after commits. So if commits
- * fail while memory is overfull, the engine refuses to load more topics. Background jobs (`skippable`) are refused
- * first, which leaves room for calls (`needed`). Enqueues wait from the lower limit on (`commands/backpressure.ts`).
+ * Memory is overfull when resident topics take more than these multiples of their budget. Eviction runs only after a
+ * commit, so it stops while commits fail. If memory is overfull then, the engine refuses to load more topics.
+ *
+ * Background jobs are refused at `skippable`, which leaves room for calls, up to `needed`. Above `skippable`, an
+ * enqueue into a non-resident topic waits, even if commits succeed (`commands/backpressure.ts`).
  */
 const OVERFULL_SHARE = { skippable: 1.25, needed: 1.5 };
 /** The memory of a schedule's timer and name. */
@@ -63,8 +65,9 @@ export class MemoryBudget {
   }
 
   /**
-   * Whether resident topics take at least half of the budget. If so, a topic keeps only one retry as an open task, and
-   * moves further retries to new rows. Open tasks take memory, and each load of their topic must read them.
+   * Whether resident topics take at least half of the budget. If so, an unordered topic lets only one retry wait in its
+   * row, as an open task. Further retries move to new rows, because open tasks take memory, and each load of their
+   * topic must read them.
    */
   get isTight(): boolean {
     return this.#residents.bytes >= this.#limitBytes / 2;
@@ -117,7 +120,8 @@ export class MemoryBudget {
 
   /**
    * Checks that one more schedule fits, or the settings of one more prefix.
-   * @param isUrgent a pause or a purge may use a reserve, because an operator needs them most when memory is short
+   * @param isUrgent true for a pause or a purge. These get a higher limit, because an operator needs them most when
+   * memory is short
    * @throws QueueError `store-full`
    */
   checkRoom(what: 'new schedules' | 'the settings of more prefixes', isUrgent = false): void {

@@ -75,8 +75,8 @@ export class OpenTasks extends Deadlines {
   }
 
   /**
-   * Makes the next commit recompute `CheckpointRow.openRanges` if the log's load had to read many settled tasks. The
-   * next load then reads fewer rows. Call it after loading the log.
+   * Call it after loading the log. If the load had to read many settled tasks, the log's next commit recomputes
+   * `CheckpointRow.openRanges`, so that later loads read fewer rows.
    */
   noteLoad(checkpoint: CheckpointRow): void {
     const read = openRangesOf(checkpoint).reduce((sum, { from, to }) => sum + to - from, 0);
@@ -141,8 +141,8 @@ export class OpenTasks extends Deadlines {
 }
 
 /**
- * The format of `openRanges`. A value that does not match is ignored, which is safe because the column only saves
- * reads.
+ * The format of `openRanges`: the bounds of the id ranges, as `[0,to,from,…,to,from]`. The last range ends at the scan
+ * cursor. A value that does not match is ignored, which is safe because the column only saves reads.
  */
 const BOUNDS = /^\[0(,[1-9]\d*)*\]$/;
 

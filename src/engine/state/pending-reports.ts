@@ -19,8 +19,8 @@ export class PendingReports {
   readonly #isExtensionLate: (leaseId: string) => boolean;
 
   /**
-   * @param isExtensionLate whether a worker in this process could not extend the lease, because the event loop was
-   * blocked. `has` then returns true, so the lease does not run out
+   * @param isExtensionLate whether a worker in this process has missed the extension of a lease, because the event loop
+   * was blocked. `has` treats that extension as a pending report, so the lease does not run out
    */
   constructor(isExtensionLate: (leaseId: string) => boolean) {
     this.#isExtensionLate = isExtensionLate;

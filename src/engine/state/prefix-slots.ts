@@ -2,14 +2,14 @@
  * A slot is a row of the table `prefix`, and holds the settings of one prefix. If a prefix has no settings left, the
  * prefix cleaner frees its slot, and the next new prefix takes it.
  *
- * Slots are reused instead of deleted, because each server reads the whole table. On Cassandra, that read would pass
- * the tombstones of all prefixes of the last ten days.
+ * Slots are reused instead of deleted, because each server reads the whole table. On Cassandra, each deleted row would
+ * leave a tombstone for ten days, and slow that read down.
  */
 import type { PrefixRow } from '../../storage/tables.ts';
 
 /**
- * The key of a special row in the table `prefix`. Its version rises with each change of a slot, so it equals the sum of
- * the versions of all slots.
+ * The key of the row that counts the changes of the table `prefix`. Its version rises with each change of any other
+ * row, so it equals the sum of their versions.
  */
 export const PREFIXES_VERSION = { slot: 0 };
 

@@ -90,7 +90,7 @@ export class Prefix {
   readonly timersFrom: number | null = null;
   #version = 0;
   #done = 0;
-  /** The generation in which `#done` was counted. In a later generation, the count starts again at 0. */
+  /** The value of `generation` when `#done` was counted. After a purge raises `generation`, `done` restarts at 0. */
   #doneGeneration = 0;
 
   constructor(key: KeyOf<'prefixCount'>, row: PrefixCountRow | null) {
@@ -175,7 +175,7 @@ export class Prefix {
 
 /** The resident prefixes, and the settings of all prefixes. */
 export class Prefixes {
-  /** The version that the row `PREFIXES_VERSION` had when this server last read the settings of all prefixes. */
+  /** The change counter of the table `prefix` (`PREFIXES_VERSION`) when this server last read that whole table. */
   refreshedVersion: number | null = null;
   readonly slots = new PrefixSlots();
   /** For each shard, its resident prefixes by name. */
@@ -238,7 +238,7 @@ export class Prefixes {
 
   /**
    * Returns a prefix's row if it holds nothing to keep: no settings, and `generation` 0. Otherwise returns null. The
-   * prefix cleaner frees the slots of such rows.
+   * prefix cleaner frees such rows, so that other prefixes can reuse them.
    */
   emptyRowOf(prefix: string): PrefixRow | null {
     const row = this.rowOf(prefix);
@@ -292,7 +292,7 @@ export class Prefixes {
     }
   }
 
-  /** Evicts all prefixes of lost shards. */
+  /** Evicts all prefixes of the shards that have gone to another server. */
   handOver(isLost: (shard: number) => boolean): void {
     for (const [shard, prefixes] of this.#shards.entries()) {
       if (!isLost(shard)) continue;
@@ -344,7 +344,7 @@ export class Prefixes {
   }
 
   /**
-   * Applies the row of a slot in all shards.
+   * Applies a row of the table `prefix` (a *slot*) to the prefix's settings in all shards.
    * @param row null: the slot has no row
    * @returns the prefixes whose settings may have changed
    */
@@ -353,7 +353,8 @@ export class Prefixes {
     const changes = new Map<string, PrefixRow | null>();
     const former = this.slots.get(slot);
     if (former !== undefined && this.rowOf(former.prefix) === former) changes.set(former.prefix, null);
-    // Rows arrive in any order, so two slots may name the same prefix. The later claim (higher `incarnation`) wins.
+    // Rows arrive in any order, so a prefix's old slot and its new slot may both name it. The new slot has the higher
+    // `incarnation`, and wins.
     const isLatest = row !== null && row.incarnation >= (this.rowOf(row.prefix)?.incarnation ?? 0);
     if (isLatest && row.prefix !== FREE_SLOT.prefix) changes.set(row.prefix, row);
     this.slots.set(slot, row);

@@ -15,7 +15,10 @@ export class ReadBudget {
    * would hold a thousand copies at once. Reserve it through `withDecoding`.
    */
   readonly decoding = new FairSemaphore(KNOBS.decodingBytes);
-  /** Like `decoding`, for leased tasks whose content is in memory. So these leases never queue behind a store read. */
+  /**
+   * Like `decoding`, for leased tasks whose payloads are already in memory. With a pool of their own, these leases
+   * never wait for calls that read content from the store.
+   */
   readonly leasing = new FairSemaphore(KNOBS.decodingBytes);
   /** The pool for the tasks that a search collects from the pages of many topics. */
   readonly searches = new FairSemaphore(KNOBS.readPoolBytes);
@@ -66,7 +69,8 @@ export interface Decoder {
 
 /**
  * Reserves bytes of a pool, and builds an answer. The bytes are released in the next turn of the event loop, when the
- * server has serialized the answer. A large answer also waits for the step scheduler.
+ * server has serialized the answer. A large answer first waits for a turn of the step scheduler, so that other calls
+ * can run between large answers.
  * @param bytes the `decodedBytes` of the answer's tasks
  */
 export async function withDecoding<T>(

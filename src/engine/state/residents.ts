@@ -36,8 +36,9 @@ export interface ResidentLimits {
 export interface EvictionEvents {
   /**
    * Whether a topic can be evicted. Its index entries must be correct first, so that the server finds its work again.
-   * @returns `soon`: after the next commit, which corrects the entries. `no`: the topic has work that is due now,
-   * or needs a commit that `mayWrite` forbids
+   * @param mayWrite whether the method may start a commit to correct the entries
+   * @returns `soon`: the next commit corrects the entries, and the topic can go after it. `no`: the topic has work that
+   * is due now or soon, or its entries are stale and `mayWrite` is false
    */
   mayEvict(topic: Topic, mayWrite: boolean): 'yes' | 'soon' | 'no';
   onEvicted(topic: Topic): void;
@@ -133,14 +134,15 @@ export class Residents {
     this.#evictFrom(spare, upTo, mayWrite, (kept) => kept < maxKept && this.isOverBudget && hasSurplus());
     for (const group of [used, spare])
       this.#evictFrom(group, upTo, mayWrite, (kept) => kept < maxKept && this.bytes > topicBytes);
-    // Rechecks only a few due topics, because checking all after each commit would be slow. Most leave by a change.
+    // Rechecks only a few topics of the group `due`, because checking all after each commit would be slow. Most of them
+    // leave that group anyway when a service does their due work.
     this.#evictFrom(due, upTo, mayWrite, (kept) => kept < KNOBS.stepRows && this.bytes > topicBytes);
     this.cache.evict();
   }
 
   /**
-   * Evicts the oldest topics of a group.
-   * @param upTo the highest `Topic.lastCommit` that an evicted topic may have
+   * Evicts the oldest topics of a group, for as long as `isNeeded` returns true.
+   * @param upTo the number of a commit. Topics that may have changed in a later commit stay resident
    */
   #evictFrom({ order }: Group, upTo: number, mayWrite: boolean, isNeeded: (kept: number) => boolean): void {
     let kept = 0;
@@ -156,7 +158,8 @@ export class Residents {
   }
 
   /**
-   * Hides the topics of shards that another server owns from now on. The caller must have sent all changes.
+   * Hides the topics of shards that another server owns from now on. The caller must first send all changes to the
+   * store.
    * @returns an iterator that evicts those topics. Each `next` checks `topicsPerStep` resident topics
    */
   handOver(isLost: (shard: number) => boolean, topicsPerStep: number): Iterator<void> {

@@ -34,7 +34,7 @@ export class RowCache {
   readonly maxBytes: number;
   /** The number of commits that were sent. */
   commits = 0;
-  /** The total bytes of all rows and topics ever added. `breakLargePins` measures the growth since a pin with it. */
+  /** The total bytes of all rows and topics ever added. `breakLargePins` compares it with `Pin.addedBytes`. */
   addedBytes = 0;
   readonly #topics: ReadonlyMap<string, Topic>;
   /** All rows except tasks, which are in `Log.cached`. */

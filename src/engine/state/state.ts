@@ -23,8 +23,9 @@ export type RowChange = Extract<Change, { readonly table: CachedTable }> & {
   /** Null: the row belongs to no topic. */
   readonly topic: Topic | null;
   /**
-   * `CacheEntry.stored` and `Residents.handovers` at the time of the change. A rollback restores `stored`. If
-   * `handovers` has changed, the rollback first checks that this server still owns the row.
+   * The values of `CacheEntry.stored` and `Residents.handovers` at the time of the change. A rollback restores
+   * `stored`. If `handovers` has risen since, a shard has gone to another server, so the rollback first checks that
+   * this server still owns the row.
    */
   readonly stored: Rows[CachedTable] | null;
   readonly handovers: number;
@@ -49,7 +50,7 @@ export interface StateObserver {
 
 /** The changes of one commit, and the undo entries that roll them back. */
 export interface Commit {
-  /** The commit's sequence number. Refused commits leave gaps among those in flight. */
+  /** The commit's sequence number. The number of a refused commit is not reused, so the sequence can have gaps. */
   readonly number: number;
   readonly changes: readonly Change[];
   readonly trimmed: readonly TrimmedRange[];
@@ -188,7 +189,7 @@ export class State {
     return this.#decision.rows;
   }
 
-  /** The cost of the latest decision's trims, in rows. */
+  /** The sum of the costs that the latest decision has passed to `trim`, in rows. */
   get trimmedRows(): number {
     return this.#decision.trimmedRows;
   }
@@ -250,7 +251,10 @@ export class State {
     return root;
   }
 
-  /** Deletes a range of settled tasks with the next commit. @param rows its cost (see `FittedTrim`) */
+  /**
+   * Deletes a range of settled tasks with the next commit.
+   * @param rows the cost of the deletion. A large task counts as several rows
+   */
   trim(range: TrimmedRange, rows: number): void {
     this.#decision.trimmedRows += rows;
     const { trimmed } = this.#unsent;

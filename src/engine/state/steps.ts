@@ -23,8 +23,8 @@ export const rowsWithinBytes = (log: RowSizes, from: number): number =>
   Math.max(1, Math.floor(KNOBS.stepBytes / largeBytesAt(log, from)));
 
 /**
- * The likely size of the large rows among `count` tasks of a log, starting at an id. It is far below the upper bound if
- * only a few waiting tasks are large.
+ * Estimates the total size of the large rows among `count` tasks of a log, starting at an id. For waiting tasks it uses
+ * their average size, which is far below `largeBytesAt` if only a few of them are large.
  */
 export function likelyBytesOf(
   log: RowSizes & Pick<CheckpointRow, 'bytes' | 'ready' | 'delayed' | 'scanCursor'>,
@@ -45,7 +45,8 @@ export const largeBytesOf = (topics: ReadonlyMap<string, Topic>, { topic, tier, 
 
 /**
  * Runs a step of up to `count` items. Each time the decision is too large, retries with a quarter of the items.
- * @param run gets the `maxBytes` for its decision. Undefined: a single item cannot be split
+ * @param run gets the number of items, and the byte limit for its decision. A single item cannot be split, so it gets
+ * no limit
  */
 export async function withShrinking<A>(
   count: number,

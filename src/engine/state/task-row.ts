@@ -66,7 +66,7 @@ export const leasedBytes = (task: Task): number =>
 
 const textBytes = (text: string | null): number => (text === null ? 0 : Buffer.byteLength(text));
 
-/** The memory that the strings and bytes of a row take. Content in a row of its own does not count. */
+/** The memory of a row's strings and bytes. A large payload or result in the table `content` does not count. */
 export const inlineBytes = ({ payload, metadata, messageId, history, progress, result, reason }: Task): number =>
   heapBytesOf(payload) +
   heapBytesOf(metadata) +

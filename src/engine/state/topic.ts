@@ -67,13 +67,13 @@ export class Log {
   /** The parsed form of `trimMarks`, the oldest first. */
   readonly marks: readonly TrimMark[] = NO_MARKS;
   /**
-   * The segments (runs of `Store.segmentSize` ids) that the log trimmer has already deleted, although they lie above
-   * `trimmed`.
+   * The segments (runs of `Store.segmentSize` ids) that the log trimmer has deleted out of order. They lie above
+   * `trimmed`, the id below which all tasks are deleted.
    */
   readonly holes: ReadonlySet<number> | null = null;
   /**
-   * The log's own round-robin state, like `Topic.turnsTaken` and `Topic.rank`. If a topic has ready tasks in tiers 0
-   * and 9, a call for tier 9 uses up only that log's turns. So tier 0 keeps its position, and does not starve.
+   * `turnsTaken` and `rank` are the log's own round-robin state, like those of `Topic`. Suppose a topic has ready tasks
+   * in tiers 0 and 9. A call that asks only for tier 9 sends only that log to the back, so tier 0 does not starve.
    */
   readonly turnsTaken: number = 0;
   rank = 0;
@@ -176,12 +176,13 @@ export class Topic {
   /** Null: the topic was never configured or purged. */
   readonly config: TopicConfig | null;
   /**
-   * The state of the topic's lease limits (Q9), in monotonic time. Null: `limitState` derives it from the checkpoints.
+   * The state of the topic's rate limit, minimum interval and cooldown (Q9), in monotonic time. Null: `limitState` has
+   * not derived it from the checkpoints yet.
    */
   readonly limits: LimitState | null = null;
   /**
-   * The number of lease calls that got tasks of the topic. With `buckets` or `tierShare`, it selects the tier that a
-   * call tries first.
+   * The number of lease calls that got tasks of the topic. With the setting `buckets` or `tierShare`, this number
+   * selects the tier that a call tries first.
    */
   readonly leaseCalls: number;
   /** How many turns the topic has had in the current round of the round robin. It gets `weight` turns in each round. */

@@ -145,9 +145,11 @@ export function move(
 }
 
 /**
- * Whether `move` can leave a task of an ordered topic in its row, so that it keeps its position. The task needs a new
- * row if it enters or leaves the dead letters. It also needs one for a delay, unless it has failed or is snoozed. A
- * delay in place stops the whole topic, even the earlier tasks.
+ * Whether `move` can update a task of an ordered topic in its row, so that the task keeps its position. A task needs a
+ * new row to enter or leave the dead letters.
+ *
+ * A task that is delayed in its row stops the whole topic, even the earlier tasks. So a delay keeps the row only if the
+ * task was leased before, and has either failed or is delayed already.
  */
 const keepsPlace = (task: AnyTask, to: Destination): task is TaskRow =>
   !isDelayed(task) &&
@@ -190,7 +192,7 @@ export const expire = (state: State, task: AnyTask, now: number): TaskRow =>
 
 export const PURGED_REASON = 'purged';
 
-/** Cancels a task of an earlier era than its topic's. Its lease, if it has one, ends too. */
+/** Cancels a task that was enqueued before its topic's last purge. Its lease, if it has one, ends too. */
 export const cancelPurged = (state: State, task: AnyTask, now: number): TaskRow =>
   end(state, task, 'cancelled', { reason: PURGED_REASON, leaseId: null }, now);
 
@@ -213,7 +215,7 @@ export const tierIn = (topic: Topic, priority: number): number =>
   );
 
 /**
- * Returns a task's pointers. There are up to two:
+ * Returns a task's pointers: the rows of the table `message` that lead to it. There are up to two:
  * - One under its message id, until another task reuses that id.
  * - One under its uid. It is created when the message id is reused, or when the task moves and keeps its `UID.PLACE`
  *   id.
@@ -240,7 +242,7 @@ function settlePointers(state: State, task: AnyTask, now: number): void {
   const topic = state.topic(task.topic);
   const { settings } = topic;
   invariant(task.keepUntil !== null, task, 'a settled task has no retention');
-  // Pointers must last as long as callers can read the task. A dead letter (status `ready`) expires at
+  // The task's `message` rows must last as long as callers can read the task. A dead letter (status `ready`) expires at
   // `task.keepUntil`, and stays readable for another `retentionMs`.
   const foundUntil = task.keepUntil + (task.status === 'ready' ? settings.retentionMs : 0);
   for (const pointer of pointersOf(state, task)) {
@@ -257,8 +259,9 @@ function settlePointers(state: State, task: AnyTask, now: number): void {
 }
 
 /**
- * Whether a task has survived a purge that freed message ids, and so keeps its own (Q6). A purge of a prefix first
- * purges each topic, and then raises `generation`. A task enqueued in between survives, with the old `generation`.
+ * Whether a task keeps its message id (Q6), although a purge has freed the topic's ids since the enqueue. A purge of a
+ * prefix first purges each topic, and then raises `generation`. A task that is enqueued in between is not purged, but
+ * its `message` row has the old `generation`.
  */
 const hasSurvived = (topic: Topic, pointer: MessageRow, task: AnyTask | null): boolean =>
   pointer.settledAt === null && pointer.generation < topic.generation && task?.era === topic.era;
@@ -271,8 +274,8 @@ function releaseHeld(state: State, ended: AnyTask, now: number): void {
 }
 
 /**
- * An upper bound for the size of the held task (see `HELD`) that is released when this task ends.
- * @returns 0 if no task is held, or if the held task is small
+ * An upper bound for the size of the debounced task (see `HELD`) that waits for this task to end.
+ * @returns 0 if no such task waits, or if it is small
  */
 export function heldBytes(state: State, { topic, uid, messageId }: AnyTask): number {
   if (messageId === null || state.get('message', { topic, key: messageIdKey(messageId) })?.heldBy !== uid) return 0;
@@ -308,7 +311,7 @@ export function find(state: State, topic: Topic, id: unknown, now: number): AnyT
 
 /**
  * Returns the task that a `message` row points to.
- * @param uid the expected task. Null: any task whose message id no purge has freed
+ * @param uid the expected task. Null: accept any task, unless a purge has freed its message id
  */
 export function resolvePointer(state: State, topic: Topic, key: string, uid: string | null): AnyTask | null {
   const row = state.get('message', { topic: topic.name, key });

@@ -20,7 +20,7 @@ export interface TrimMark {
   readonly partlyTo?: number;
 }
 
-/** The empty list that all logs without marks share, to save memory. */
+/** All logs without marks share this empty list, to save memory. */
 export const NO_MARKS: readonly TrimMark[] = [];
 export const NO_SEGMENTS: readonly number[] = [];
 

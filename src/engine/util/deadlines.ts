@@ -14,7 +14,10 @@ export interface Recorder {
 export const UNRECORDED: Recorder = { record: () => {} };
 
 export class Deadlines {
-  /** When `due` should be called next. It may be earlier than every deadline. Infinity: no id has a deadline. */
+  /**
+   * When `due` should be called next. It may be early, because a deletion does not raise it. In a large map it may be
+   * slightly late (`KNOBS.deadlinesPerPauseMs`). Infinity: no id has a deadline.
+   */
   nextAt = Number.POSITIVE_INFINITY;
   readonly #times = new Map<number, number>();
 

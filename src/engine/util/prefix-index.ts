@@ -1,4 +1,4 @@
-/** A prefix index finds the values that are registered for the beginnings of a name. */
+/** A prefix index maps prefixes to values. Given a name, it finds the values of all prefixes of that name. */
 import { addTo, deleteFrom } from './set-index.ts';
 
 export class PrefixIndex<T> {

@@ -13,7 +13,7 @@ export interface Named {
 
 interface Node<T> {
   readonly item: T;
-  /** The sort key of a search. */
+  /** A search returns the items with the lowest ranks first. */
   readonly rank: number;
   /** A pseudo-random number that is at least as high as those of the node's children. This keeps the tree balanced. */
   readonly priority: number;

@@ -75,7 +75,8 @@ export function controlAccess(
   // If the server requires keys, callers without one see no topics.
   const seen = keys === null ? queue : new ScopedQueue(queue, []);
   const anybody: Caller = { key: null, account: accounts.anonymous, since: 0, queue: seen, recheck: async () => {} };
-  // The calls about a key's running leases have their own token buckets. Otherwise its other calls could starve them.
+  // Calls about running leases, such as settlements, have a rate limit of their own. Otherwise a key's other calls
+  // could use up its rate, and its leases would expire.
   const [leaseLimits, otherLimits] = [new RateLimits(), new RateLimits()];
   const views = new WeakMap<Account, TopicQueue>();
 

@@ -14,7 +14,8 @@ import { Semaphore } from '../../core/semaphore.ts';
 /** The page size for listing schedules. It is small, because the store reads each schedule with its payload. */
 const SCHEDULES_PER_READ = 100;
 /**
- * The limit of waiting `setSchedule` calls per API key. They could pile up, because a disconnect does not cancel them.
+ * The limit of waiting `setSchedule` calls per API key. A disconnect does not cancel such a call, so without a limit
+ * they could pile up.
  */
 const MAX_WAITING = 16;
 

@@ -13,7 +13,7 @@ const CONCURRENT_READS = 8;
  *
  * The check skips tasks that are past their retention, and tasks whose payload a worker may have replaced.
  *
- * @param mayBeNew whether the key counts as new if its first task is not stored. So a new key costs one look-up
+ * @param mayBeNew if true, and the call's first task is not stored, the key counts as new without further look-ups
  * @returns whether the key is known
  * @throws QueueError `idempotency-key-reused`
  */

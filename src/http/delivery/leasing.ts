@@ -54,8 +54,9 @@ export class Leasing {
   ): Promise<readonly LeasedTask[]> {
     const tasks = await this.#lease(reply, caller, request, signal);
     if (!runsSuspect) return tasks;
-    // Snoozes the tasks that one more crash would dead-letter. `runsSuspect` means that the worker runs a task that may
-    // crash it. The server cannot leave the snooze to the worker, which often freezes before it dies.
+    // `runsSuspect` means that the worker is running a task that may crash it. So the server withholds the tasks that
+    // one more crash would dead-letter, and releases them with a delay. The worker could not reliably release them
+    // itself, because it often freezes before it dies.
     const atRisk = tasks.filter(isAtRisk);
     if (atRisk.length > 0) this.#discard(reply, caller.queue, atRisk, SUSPECT_SNOOZE_MS);
     return tasks.filter((task) => !isAtRisk(task));
@@ -105,7 +106,10 @@ export class Leasing {
     return tasks;
   }
 
-  /** Releases tasks instead of sending them. A tenant is still charged for the answer, so it cannot lease for free. */
+  /**
+   * Releases tasks instead of sending them. A tenant is still charged for the time that the answer would take, because
+   * the server has already read and parsed the tasks.
+   */
   #discard({ request }: FastifyReply, queue: TopicQueue, tasks: readonly LeasedTask[], delayMs = 0): void {
     request.admission.discards(tasks);
     this.#release(queue, tasks, delayMs);
@@ -128,7 +132,7 @@ export class Leasing {
 const isAtRisk = ({ lapses, attempt, maxAttempts }: LeasedTask): boolean =>
   lapses !== undefined && attempt >= maxAttempts;
 
-/** Lowers the `max` of a request, and its `ahead` with it. */
+/** Lowers a request's `max` to `room`. Lowers `ahead`, the number of tasks to prefetch, by the same amount. */
 function withMax(request: LeaseRequest, room: number): LeaseRequest {
   const { max = 1, ahead } = request;
   return { ...request, max: room, ...(ahead !== undefined && { ahead: aheadWithin(room, max, ahead) }) };

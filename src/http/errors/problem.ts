@@ -25,7 +25,7 @@ export const typeOf = (code: ErrorCode): string => `/docs/errors#${code}`;
 /** The maximum length of a text in an error. A text may quote a field's name, whose length the caller chooses (Q10). */
 const MAX_TEXT = 2_000;
 
-/** Shortens a long error text in the middle, because its end holds the broken rule and a valid example. */
+/** Cuts out the middle of a long error text. The end must stay, because it names the broken rule and an example. */
 const shortened = (text: string): string =>
   text.length <= MAX_TEXT ? text : `${text.slice(0, MAX_TEXT / 2)}…${text.slice(-MAX_TEXT / 2)}`;
 

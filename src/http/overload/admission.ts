@@ -16,7 +16,7 @@ import type { LongPolls } from './long-polls.ts';
  * - `forward` memory for input, for a peer's enqueue or long poll;
  * - `lease`   tasks;
  * - `settle`  none. A small call of this kind keeps leases alive, so it runs even while its key is paused;
- * - `service` none. Health checks and metrics are never refused.
+ * - `service` none. Health checks, metrics, the status page and backups also skip the key scheduler.
  */
 export type Budget = 'enqueue' | 'publish' | 'forward' | 'lease' | 'settle' | 'service';
 
@@ -32,15 +32,17 @@ const URGENT_BYTES = 64 * 1024;
 /** Parsing a body may take this much memory without a reservation. So a full budget still admits normal settlements. */
 const FREE_PARSING_BYTES = 64 * 1024;
 /**
- * How often the strings of a body are in the heap at once: in its text, parsed, and as the JSON text of each payload.
+ * The number of copies of a body's strings that are in the heap at once: in the body's text, in the parsed body, and in
+ * each payload after it is serialized again.
  */
 const STRING_COPIES = 3;
 /** The extra memory to reserve for each JSON field. In the worst case, V8 makes a hidden class for each one. */
 const FIELD_BYTES = 100;
 /**
- * When memory is short, the server may drop the answer to a write, but only above this size:
+ * When memory is short, the server may replace the answer to a write with `outcome-unknown`. It does so only if the
+ * answer is larger than:
  * - `bytes + factor × body size`, if the answer fits into the API key's share of memory;
- * - otherwise `bytesOverShare`, plus the memory that the request already holds in the pool `rest`.
+ * - otherwise `bytesOverShare`, plus the memory that the request already holds in the pool for answers.
  */
 const FREE_ANSWER = { bytes: 128 * 1024, factor: 8, bytesOverShare: 4 * 1024 };
 /** A long poll reserves `bytes` of memory for each topic or lease that it watches, unless it watches at most `free`. */
@@ -182,7 +184,8 @@ export class Admission {
       );
     }
     const chargedBytes = this.#bodyBytes;
-    // Reserves the copies before the upload. Otherwise uploads could fill the pool, and leave no room to parse any.
+    // Also reserves the memory for parsing the body, before the body arrives. Otherwise uploads could fill the pool,
+    // and none of them could be parsed.
     this.#reserveForBody(bytes, (STRING_COPIES - 1) * bytes);
     this.#context.keyScheduler.chargeBytes(this.#account, bytes, chargedBytes);
   }
@@ -229,8 +232,8 @@ export class Admission {
   }
 
   /**
-   * Reserves memory for the topics or leases that a long poll waits for. It draws on the pool `input`, so that waiting
-   * calls cannot fill the pool `rest`, which settlements need.
+   * Reserves memory for the topics or leases that a long poll waits for. It uses the memory pool for published
+   * payloads, so that waiting calls cannot fill the other pool, which settlements need.
    * @throws QueueError `busy`
    */
   watches(names: number): void {
@@ -249,7 +252,7 @@ export class Admission {
    * Runs the handler. The request keeps its reservations meanwhile, even after a disconnect. Otherwise a reconnecting
    * client could start any number of handlers.
    * @throws QueueError `busy` if the key's unsent answers fill its share of memory, or too many of its calls are
-   * abandoned. This check precedes any write
+   * abandoned. The handler has then not run, so nothing has changed
    */
   work(handler: () => unknown): unknown {
     if (this.#budget !== 'service') this.#checkShare('rest', 0, this.#ownRest);
@@ -321,7 +324,7 @@ export class Admission {
     return this.#account.decompressing.run(work, signal);
   }
 
-  /** Whether an answer is so large for its request that the server may drop it if memory is short (`FREE_ANSWER`). */
+  /** Whether an answer is large enough that the server may drop it when memory is short. See `FREE_ANSWER`. */
   isOutOfProportion(answerBytes: number): boolean {
     const { bytes, factor, bytesOverShare } = FREE_ANSWER;
     const fits = this.#budgets.fitsShare(this.#account, 'rest', answerBytes, this.#ownRest);

@@ -5,7 +5,8 @@
  * New work always leaves capacity for finishing old work:
  *
  * - Published payloads use at most three quarters of the memory.
- * - Answers use at most three quarters of the rest. Otherwise clients that do not read could block settlements.
+ * - Answers use at most three quarters of the remaining memory. Otherwise the unread answers of slow clients could
+ *   leave no memory for settlements.
  * - Enqueues use at most a quarter of the task budget, and almost none while lease calls lack capacity. Otherwise,
  *   under overload, tasks would pile up faster than workers can lease them.
  */
@@ -31,12 +32,15 @@ export interface BudgetUsage {
 
 const INPUT_OF_MEMORY = 3 / 4;
 const ANSWERS_OF_REST = 3 / 4;
-/** Caps a request's estimated memory at this part of its key's share, so that it fits beside the key's small calls. */
+/**
+ * One request's estimated memory counts only up to this fraction of its API key's share. That leaves room for the key's
+ * small calls.
+ */
 const ESTIMATE_OF_SHARE = 7 / 8;
 const ENQUEUES_OF_TASKS = 1 / 4;
 /**
- * The limit on the tasks of all running enqueues while they are throttled (see `SHORT_MS`). The usual limit,
- * `#maxEnqueued`, is never lower.
+ * For `SHORT_MS` after a lease call has lacked capacity, all running enqueues together may hold only this many tasks.
+ * It is also the minimum of the usual limit, `#maxEnqueued`.
  */
 const ENQUEUES_AT_LEAST = 16;
 
@@ -100,7 +104,7 @@ export class Budgets {
   #reserved = 0;
   /** Leased tasks that are being released. */
   #returning = 0;
-  /** When the latest lease call ended, if the budget cut it short. Otherwise -Infinity. */
+  /** When the latest lease call ended, if the task budget gave it fewer tasks than it wanted. Otherwise -Infinity. */
   #shortAt = Number.NEGATIVE_INFINITY;
 
   /**
@@ -197,7 +201,7 @@ export class Budgets {
 
   /**
    * Reserves memory for an answer. Any answer fits if no other request uses the pool, so large ones can be sent.
-   * @param own the bytes of `rest` that the answer's request has reserved
+   * @param own how much the answer's request has already reserved in the same pool (`this.rest`)
    * @returns false if the answer does not fit
    */
   takeAnswer(bytes: number, own: number): boolean {
@@ -233,7 +237,10 @@ export class Budgets {
     return Math.max(ENQUEUES_AT_LEAST, this.limits.tasks * ENQUEUES_OF_TASKS);
   }
 
-  /** How many tasks a lease call of a key may reserve. The result leaves capacity for other calls of the key. */
+  /**
+   * How many tasks a lease call may reserve within its API key's share of the task budget. If the key has other
+   * reservations, the call gets only 1/PARTS of the free share, so that further calls still fit.
+   */
   shareOfLeases(account: Account, tasks: number): number {
     const room = Math.max(0, account.room('tasks', this.#unleased));
     return Math.min(tasks, account.holds('tasks') === 0 ? room : Math.ceil(room / PARTS));

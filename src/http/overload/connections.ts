@@ -141,7 +141,8 @@ export class Connections {
   }
 
   /**
-   * Sends an error, and closes the connection. Until it is closed, it counts as a guest instead of against the limit.
+   * Sends an error, and closes the connection. Until it is closed, the connection counts against `GUESTS` instead of
+   * the limit of connections.
    */
   #refuse(connection: Connection, refusal: QueueError, request: IncomingMessage): void {
     this.#release(connection);
@@ -151,7 +152,8 @@ export class Connections {
       request.resume();
       if (request.socket.writable) endWith(request.socket, lastAnswer(refusal));
     };
-    // Delays the refusal of a key that exceeds its share. Otherwise its client could reconnect in a busy loop.
+    // Answers at once if the server is full. If only the key's share is full, delays the answer, so that the key's
+    // client cannot reconnect in a busy loop.
     if (refusal === this.#busy) answer();
     else connection.guestTimer = setTimeout(answer, refusalDelayOf(request));
   }

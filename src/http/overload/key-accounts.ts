@@ -22,8 +22,8 @@ type Amounts = Record<Holding, number>;
 const noAmounts = (): Amounts => ({ connections: 0, input: 0, rest: 0, enqueued: 0, tasks: 0, absences: 0 });
 
 /**
- * The number of calls of each kind that one key runs at once. Their answers can be large, and no budget counts them
- * before they are sent.
+ * The number of calls of each kind that one key runs at once. It bounds the memory of their answers, which no budget
+ * counts while they are being built.
  * - `wide`: queries across topics.
  * - `bulk`: purges, redrives and discards.
  * - `other`: other calls, such as cancels and reads of a task. This applies only to a key with prefixes.
@@ -40,20 +40,23 @@ export class Account {
   hasEnded = false;
   /** The number of handlers that still run, although their clients have disconnected. */
   abandoned = 0;
-  /** The number of calls that run in `KeyScheduler.meter`. */
+  /** The number of the key's running queries, as counted by `KeyScheduler.meter`. */
   queries = 0;
   readonly slots = {
     wide: new Semaphore(SLOTS.wide),
     bulk: new Semaphore(SLOTS.bulk),
     other: new Semaphore(SLOTS.other),
   };
-  /** Lets the key decompress one chunk at a time. That runs in Node's thread pool, where no time is charged. */
+  /**
+   * Limits the key to decompressing one chunk of a body at a time. Decompression runs in Node's thread pool, so the key
+   * scheduler cannot limit it.
+   */
   readonly decompressing = new Semaphore(1);
   /** The abort controllers of the key's waiting lease calls. The key scheduler aborts them when it pauses the key. */
   readonly leasePolls = new Set<AbortController>();
   /**
-   * The estimated size of the key's enqueues and settlements that wait for their commit, for each lane of the
-   * scheduler.
+   * The estimated size of the key's enqueues and settlements that wait for their commit. `urgent` counts small settle
+   * calls, which keep leases alive, and `normal` counts all others.
    */
   readonly uncommittedBytes = { urgent: 0, normal: 0 };
   readonly #own = noAmounts();

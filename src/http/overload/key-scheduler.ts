@@ -10,11 +10,11 @@
  * - **Pauses.** The server cannot interrupt a call, so a long call stalls all keys. The scheduler pauses a tenant that
  *   causes too many stalls while another tenant is active.
  * - **Pacing.** A paused key may still make *urgent* calls, which keep leases alive. Its other calls are refused. Even
- *   a refusal costs time. So each kind of call waits in its own queue, a *lane*. After each call, the lane rests for a
- *   multiple of the time that the call took.
+ *   a refusal costs time. So each kind of call waits in its own queue (`LANES`). After each call of a paused key, that
+ *   queue waits for a multiple of the time that the call took.
  * - **Window.** Commits run in order, so a key's large writes would delay all later calls on a slow store. While
- *   another tenant is active, a tenant's calls wait once it has `KEY_TIME.windowBytes` uncommitted. Each lane counts
- *   its own bytes, so enqueues never hold back urgent calls.
+ *   another tenant is active, a tenant's calls wait once it has `KEY_TIME.windowBytes` uncommitted. Urgent and other
+ *   calls count their bytes separately, so enqueues never hold back urgent calls.
  *
  * A server without keys queues calls only to keep each turn of the event loop short. Node accepts one connection in
  * each turn, so long turns could delay a health check's connection for a minute.
@@ -58,7 +58,7 @@ interface Call {
 interface Lane {
   /** When each waiting call was queued, the oldest call first. */
   readonly calls: Map<Call, number>;
-  /** While the key is paused, the lane starts no call before this time. */
+  /** While the key is paused, no call in this queue starts before this time. */
   restsUntil: number;
 }
 
@@ -81,7 +81,7 @@ export class KeyScheduler {
   readonly #onRefusal: () => void;
   readonly #requiresKeys: boolean;
   readonly #endOfLongTurn = eventLoopYielder(ALONE_SLICE_MS);
-  /** The key that `#chargeUntilWait` is timing now. `meter` skips this key, so that its time is not charged twice. */
+  /** The key that `#chargeUntilWait` is timing now. `meter` does not charge it meanwhile, which would count twice. */
   #inSlice: Account | null = null;
   #isRunning = false;
   #tick: NodeJS.Timeout | undefined;
@@ -95,7 +95,10 @@ export class KeyScheduler {
     if (requiresKeys) recordGcPauses();
   }
 
-  /** Whether a call may run at once, without `queue`. */
+  /**
+   * Whether a call may skip the scheduler: the server requires no keys, no call is queued, and the current turn of the
+   * event loop is still short.
+   */
   mayBypass(): boolean {
     return !this.#requiresKeys && this.#backlogged.size === 0 && this.#endOfLongTurn() === null;
   }
@@ -207,7 +210,10 @@ export class KeyScheduler {
     return this.#chargeBurst(account, endBurst());
   }
 
-  /** Charges a key for a burst of work, and later refunds the GC time in it. @returns the cost in milliseconds */
+  /**
+   * Charges a key for its work between two waits for I/O. Later refunds any garbage collection during that work.
+   * @returns the cost in milliseconds
+   */
   #chargeBurst(account: Account, { begunAt, endedAt, elapsedMs, cpuMs }: Burst): number {
     const costMs = Math.min(cpuMs, elapsedMs);
     const penaltyMs = this.#charge(account, stallOf(costMs));
@@ -246,7 +252,7 @@ export class KeyScheduler {
     return false;
   }
 
-  /** Whether a lane of a key may begin its oldest call. */
+  /** Whether the oldest call in one of a key's queues may start now. */
   #mayBegin(account: Account, key: KeyState, lane: LaneName, now: number): boolean {
     if (key[lane].calls.size === 0) return false;
     if (lane === 'begun') return true;
@@ -258,7 +264,8 @@ export class KeyScheduler {
     if (this.#isRunning) return;
     this.#isRunning = true;
     clearTimeout(this.#tick);
-    // Yields first, so that Node can accept connections. Without API keys, a queued call means a busy event loop.
+    // A server without API keys queues calls only when the event loop is busy. So it yields first, to let Node accept
+    // new connections.
     if (!this.#requiresKeys) await restAfter(EVENT_LOOP, ALONE_SLICE_MS);
     for (let hasServed = true; hasServed && this.#backlogged.size > 0; ) {
       await nextTurn(EVENT_LOOP);
@@ -303,9 +310,9 @@ export class KeyScheduler {
     const costMs = await this.#chargeUntilWait(account, () => call.begin(isRefused ? pausedError(pauseMs) : null));
     if (isPaused) {
       const restMs = (costMs + call.bytes / KEY_TIME.bytesPerMs) * KEY_TIME.restFactor;
-      // Throttles this queue of the paused key: its next call waits `restMs`. The wait starts at the end of the
-      // previous wait, but at most `TICK_MS` before this call. The scheduler may wake only once per tick. Without this
-      // backdating, even a wait of 1 ms would limit the queue to one call per tick.
+      // Throttles the paused key: the next call in this queue waits `restMs`. That wait counts from the end of the
+      // previous wait, or from `TICK_MS` before this call if that is later. The scheduler may wake only once per tick,
+      // so a wait of 1 ms that counted from now would allow only one call per tick.
       lane.restsUntil = Math.max(lane.restsUntil, begunAt - TICK_MS) + Math.min(restMs, KEY_TIME.longestRestMs);
     }
     return true;
@@ -335,7 +342,10 @@ const newKey = (): KeyState => ({
 /** How long a key is still paused. Zero or less: it is not. */
 const pauseOf = ({ paidAt }: KeyState, now: number): number => paidAt - KEY_TIME.creditMs - now;
 
-/** Whether a lane of a paused key may begin its oldest call. */
+/**
+ * Whether the oldest call in a queue of a paused key has waited long enough. A call that will be refused also waits
+ * `refusalDelayMs`, so that its client cannot retry in a busy loop.
+ */
 function isRested({ calls, restsUntil }: Lane, now: number): boolean {
   for (const [{ lane }, queuedAt] of calls) {
     return now >= restsUntil && (lane === 'urgent' || now - queuedAt >= KEY_TIME.refusalDelayMs);

@@ -8,8 +8,8 @@ import type { Budgets } from './budgets.ts';
 import type { LongPolls } from './long-polls.ts';
 
 /**
- * The maximum number of unanswered requests on one connection. Node parses them all at once, bypassing the key
- * scheduler.
+ * The maximum number of unanswered requests on one connection. It is low, because Node parses all of them at once, and
+ * the key scheduler cannot limit that work.
  */
 const MAX_UNANSWERED = 16;
 /** Once the server holds `total` pipelined requests, the limit for each connection drops to `unanswered`. */

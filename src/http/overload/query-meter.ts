@@ -1,8 +1,8 @@
 /**
- * The query meter measures how long a query blocks the event loop, across all its waits (Q10). Timing a whole turn
- * would not do, because one commit resumes the calls of many API keys. So V8's promise hooks tag each promise that a
- * query creates, and time its callbacks. The hooks slow down all promises, so they are installed only while a metered
- * query runs.
+ * The query meter measures how long a query blocks the event loop, across all its waits (Q10). Timing a whole turn of
+ * the loop would mix up API keys, because one commit resumes the calls of many keys. So V8's promise hooks tag each
+ * promise that a query creates, and time its callbacks. The hooks slow down all promises, so they are installed only
+ * while a metered query runs.
  */
 import { promiseHooks } from 'node:v8';
 
@@ -29,7 +29,7 @@ interface Meter {
    * charged after that.
    */
   isOver: boolean;
-  /** The time of the running burst. Null: there is none. */
+  /** How long the query's callbacks have run since its last wait for I/O. Null: the query is waiting. */
   elapsedMs: number | null;
 }
 
@@ -41,7 +41,10 @@ let enteredAt = 0;
 let running = 0;
 let removeHooks = (): void => {};
 
-/** Starts timing a burst. @returns a function that ends it. By default, all time in between belongs to the call */
+/**
+ * Starts timing the work of a call between two waits for I/O.
+ * @returns a function that ends the timing. Without its argument `elapsedMs`, all elapsed time counts for the call
+ */
 export function startBurst(): (elapsedMs?: number) => Burst {
   const [begunAt, cpuBefore] = [performance.now(), process.cpuUsage()];
   return (elapsedMs) => {
@@ -50,10 +53,10 @@ export function startBurst(): (elapsedMs?: number) => Burst {
   };
 }
 
-/** The payer of the code that runs now. Undefined: that code belongs to no metered query. */
+/** The object that is charged for the query whose code runs now. Undefined: no metered query is running its code. */
 export const currentPayer = (): Payer | undefined => current?.payer;
 
-/** Runs a query, and reports each of its bursts. The synchronous start of `query` does not count. */
+/** Runs a query, and charges `payer` for the work after each `await`. The synchronous start is not charged. */
 export async function metered<T>(payer: Payer, query: () => Promise<T>): Promise<T> {
   const meter: Meter = { payer, isOver: false, elapsedMs: null };
   if (running++ === 0) removeHooks = promiseHooks.createHook({ init, before, after }) as () => void;

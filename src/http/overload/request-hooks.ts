@@ -13,10 +13,14 @@ import type { Budgets } from './budgets.ts';
 /** The maximum number of headers in a request. Normal clients send far fewer. */
 const MAX_HEADERS = 100;
 /**
- * The body limit is this many times larger for peers. Forwarding serializes a body again, and `1e20` becomes 21 digits.
+ * The body limit is this many times larger for peers. A peer serializes a client's body again to forward it, and the
+ * body can grow: `1e20` becomes 21 digits.
  */
 const PEER_GROWTH = 5;
-/** The peer methods with large bodies or long waits, which use the budget `forward`. `ready` waits for tasks. */
+/**
+ * The peer methods that have large bodies or wait long, such as `ready`, the long poll for ready tasks. They use the
+ * budget `forward`.
+ */
 const LARGE_OR_LONG: ReadonlySet<string> = new Set([
   ...['enqueue', 'enqueueMany', 'ready'],
   ...Object.entries(OPERATIONS).flatMap(([name, row]) => ('waits' in row ? name : [])),
@@ -106,8 +110,8 @@ export function admitRequests(app: App, context: RouteContext, maxBodyBytes: num
     const bytes = isWhole ? Buffer.byteLength(payload) : 0;
     answers.begins(reply.raw, isWhole ? bytes : Number(reply.getHeader('content-length') ?? 0));
     waits.whenOver(reply.raw, () => answers.ended(reply.raw));
-    // No closure in this hook may use `payload`. The closure above would then keep it alive, even after a refusal
-    // (Q10).
+    // No closure in this hook may use `payload`. V8's closures share their variables, so the closure above would keep a
+    // refused answer in memory (Q10).
     if (payload instanceof Readable) destroyWhenOver(waits, reply, payload);
     // `admission` is undefined if the request failed before the `onRequest` hook above.
     const isLarge = admission?.isOutOfProportion(bytes);
@@ -128,7 +132,10 @@ export function admitRequests(app: App, context: RouteContext, maxBodyBytes: num
   });
 }
 
-/** Destroys a streamed answer at the end, to close its file. Node skips that for a queued pipelined response. */
+/**
+ * Destroys a streamed answer when its response is over, to close its file. Node does not do so if the connection closes
+ * while the response waits behind an earlier pipelined one.
+ */
 function destroyWhenOver(waits: RouteContext['waits'], reply: FastifyReply, stream: Readable): void {
   waits.whenOver(reply.raw, () => stream.destroy());
 }
@@ -149,8 +156,8 @@ const peerMethodOf = ({ routeOptions, params }: FastifyRequest): string | null =
   routeOptions.config.access === 'servers' ? (params as { readonly method: string }).method : null;
 
 /**
- * Whether the server may replace an answer with `busy`. That is safe for reads, and for leases, whose tasks it
- * releases.
+ * Whether the server may replace a successful answer with `busy`. That is safe for a read. It is also safe for a lease
+ * call, because the server then releases the leased tasks.
  */
 const isRefusable = (request: FastifyRequest, { statusCode }: FastifyReply): boolean => {
   const budget = budgetOf(request);
@@ -187,7 +194,8 @@ function admit(
     );
   }
   if (budget === 'lease') budgets.refuseWhenFull();
-  // Reserves one task now. The handler reserves the rest once it knows their number.
+  // Reserves capacity for one task, so that a full server refuses before it reads the body. The handler reserves
+  // capacity for the other tasks.
   if (budget === 'enqueue') admission.enqueues(1);
   // The server reads no body of a GET or HEAD request, so an announced body reserves no memory.
   if (method !== 'GET' && method !== 'HEAD') admission.hasBody(Number(headers['content-length'] ?? 0));

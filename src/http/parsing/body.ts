@@ -119,13 +119,14 @@ function readBytes({ raw, admission }: FastifyRequest, done: (error: Error | nul
 }
 
 /**
- * Makes a stream that feeds a decompressor, one chunk of the API key at a time. A crafted body takes 80 ms of a thread
- * for each megabyte, so one key could otherwise occupy all threads of the pool (Q10).
+ * Makes a stream that feeds a decompressor. All requests of one API key together decompress only one chunk at a time. A
+ * crafted body takes 80 ms for each megabyte, so one key could otherwise occupy Node's whole thread pool (Q10).
  */
 function inTurns(decompressor: Decompressor, admission: Admission): Writable {
   const closing = new AbortController();
   let endWrite = (): void => {};
-  // A failed decompressor never calls back, so its `close` must end the turn.
+  // A failed decompressor never calls the callback of `write`. So `close` ends the pending write, which would otherwise
+  // block the key's other bodies.
   decompressor.once('close', () => {
     closing.abort();
     endWrite();
@@ -161,7 +162,8 @@ function collect(
     finished = true;
     source.off('data', onData);
     raw.off('data', onCompressed);
-    // The remaining listeners keep `chunks` alive as long as the connection, which can outlast the reservation (Q10).
+    // Frees the chunks now. The remaining listeners would keep them in memory until the connection closes, when no
+    // budget counts them any more (Q10).
     chunks.length = 0;
     if (error) {
       if (source !== raw) {

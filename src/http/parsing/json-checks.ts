@@ -17,7 +17,8 @@ export const MAX_PARTS = 150_000;
 /** The maximum number of items in all arrays and objects of a body. Any JSON of up to 1 MiB stays below this limit. */
 export const MAX_ITEMS = 600_000;
 /**
- * The maximum size of a field's name. V8 hashes a longer name by its length alone, so many of them take quadratic time.
+ * The maximum size of a field's name. V8 hashes a longer name by its length alone. Such names of equal length all
+ * collide, so parsing many of them takes quadratic time.
  */
 export const MAX_NAME_BYTES = 16_383;
 

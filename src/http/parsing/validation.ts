@@ -46,7 +46,8 @@ export function validatorCompiler(named: readonly Schema[]): FastifySchemaCompil
         if (!list(data)) errors = list.errors as ErrorObject[];
       }
       const error = refusal(PART_NAMES[httpPart ?? 'body'] ?? 'body', issuesOf(errors));
-      // Each validator keeps its last errors, and they refer to the input, which can have megabytes (Q10).
+      // Drops the errors' references to the input. Each validator keeps its last errors, and would otherwise keep
+      // megabytes of input in memory (Q10).
       for (const kept of [...check.errors!, ...errors]) kept.data = undefined;
       return { error };
     };

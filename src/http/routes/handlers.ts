@@ -44,7 +44,8 @@ const taskHandlers: HandlersOf<'enqueue' | 'enqueueMany' | 'tasks'> = {
       idempotencyKey === undefined ? undefined : { idempotencyKey },
     );
     throwIfAllRefused(tasks);
-    // Compares the payloads again if the key was not new: a concurrent call has used it, or its first task is gone.
+    // The Idempotency-Key seemed new, but the queue has deduplicated a task by it. So a concurrent call has used the
+    // key, or an earlier call whose first task is no longer stored. Compares all payloads with those of that call.
     if (isNewKey && tasks.some(({ deduplicated }, at) => deduplicated && inputs[at]!.messageId === undefined))
       await checkRepetition(queue, topic, idempotencyKey, inputs, false);
     return { tasks };
