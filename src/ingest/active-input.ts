@@ -3,11 +3,14 @@ import type { Input, Message, Readable } from './ports.ts';
 
 /** How a worker's work on an input has ended. */
 export type InputOutcome =
-  /** The input is fully committed, now or earlier. */
+  /** The input is fully committed, now or earlier, or it was skipped as missing. */
   | { readonly is: 'done' }
   /** The input has failed for good. */
   | { readonly is: 'dead' }
-  /** The input is unfinished: another worker owns it, or this worker is stopping. Retry after `afterMs`. */
+  /**
+   * The input is unfinished, and its message should come again after `afterMs`. For example, another worker owns the
+   * input, or this worker is stopping, or has too many failing inputs.
+   */
   | { readonly is: 'open'; readonly afterMs: number };
 
 /** The source of a request to read an input: a delivery, or a call of `redrive` or `backfill`. */
@@ -16,7 +19,7 @@ export interface Requester {
   readonly isGone: boolean;
   /** The message that names the input. Null for `redrive` and `backfill`, whose inputs no queue can redeliver. */
   readonly message: Message | null;
-  /** The size of the payload. */
+  /** The size of the message's payload or, without a message, of the input's `source`. */
   readonly bytes: number;
   /** The metadata of the message, including its trace context. */
   readonly metadata: Readonly<Record<string, string>>;
@@ -49,11 +52,8 @@ export interface ActiveInput<R = unknown> {
   reader: BatchReader<R> | null;
   /** The record limit of the next batch. It halves after a failed commit, to isolate the record at fault. */
   maxRecords: number;
-  /**
-   * True from a redrive until the input's position first moves. The record at that position has failed before, so the
-   * worker may reject it without retrying for `retryMs`.
-   */
-  isRevived: boolean;
+  /** Whether a redrive has asked for the input. */
+  readonly isRedriven: boolean;
   /**
    * The kind of error that the latest rejected record caused (`faultOf` in verdicts.ts). The real cause may have been
    * an outage. So `noteProgress` moves it to `recordFaults` only after `write` has succeeded again.

@@ -49,7 +49,7 @@ export class BatchReader<R> {
   }
 
   /**
-   * Reads a batch of at most `max` steps. After the first step, it waits at most `batch.ms` for more. Never rejects.
+   * Reads a batch of at most `max` records. After the first one, it waits at most `batch.ms` for more. Never rejects.
    */
   async fill(max: number): Promise<ReadBatch<R>> {
     const { batch, environment, callTimeoutMs, badRecords } = this.#context;
@@ -85,7 +85,7 @@ export class BatchReader<R> {
   }
 
   /**
-   * Puts the latest batch back, so that `fill` returns its steps again. Reopening the input instead could require
+   * Puts the latest batch back, so that `fill` returns its records again. Reopening the input instead could require
    * decompressing it from the start.
    */
   unread({ steps }: ReadBatch<R>): void {
@@ -110,7 +110,7 @@ export class BatchReader<R> {
     return Symbol.asyncIterator in chunks ? chunks[Symbol.asyncIterator]() : chunks[Symbol.iterator]();
   }
 
-  /** Waits for the next chunk. @returns null if none arrives within `ms` */
+  /** Waits for the next chunk. @returns null if none arrives within `ms`, or if the worker stops first */
   #next(ms: number): Result<R> | Promise<Result<R> | null> {
     this.#iterator ??= this.#open();
     const asked = this.#asked ?? this.#iterator.next();

@@ -8,7 +8,7 @@ import { versionAdvice } from './versions.ts';
 /** The changes of one input in the next commit. */
 export interface Batch<R> {
   readonly work: ActiveInput;
-  /** The steps to commit. Read `step.record` only in the transaction: a `LazyStep` parses it at each access. */
+  /** The records to commit. Read `step.record` only in the transaction, because a `LazyStep` parses at each access. */
   readonly records: readonly Step<R>[];
   readonly rejects: readonly BadStep[];
   readonly bytes: number;
@@ -17,8 +17,9 @@ export interface Batch<R> {
   readonly error: string | null;
   readonly failingMs?: number;
   /**
-   * True if the batch marks the input as dead, or rejects a record, because of an earlier failure. The committer does
-   * not retry such a batch, but answers `postponed`. A second failure suggests a broken database, not bad data.
+   * True if the batch marks the input as dead, or rejects a record, because of an earlier failure. If this batch fails
+   * too, the database is probably broken, and may have caused the earlier failure as well. So the committer answers
+   * `postponed` instead of retrying, and the worker tries the record again.
    */
   readonly isVerdict: boolean;
 }
@@ -101,7 +102,8 @@ export class Committer<R, T> {
   async #run(): Promise<void> {
     this.#yieldedAt = this.#context.environment.monotonic();
     for (let group = this.#take(); group.length > 0; group = this.#take()) {
-      // A reduced `maxRecords` means that the input has failed before. Its group is then split after one failed commit.
+      // A reduced `maxRecords` means that the input has failed before, and will probably fail again. So a group with
+      // such an input is split after the first failed commit.
       const isSuspect = group.some(({ work }) => work.maxRecords < this.#context.batch.records);
       await this.#commit(group, isSuspect ? 1 : ATTEMPTS);
       for (const { bytes } of group) this.#bytes -= bytes;
@@ -217,13 +219,15 @@ export class Committer<R, T> {
       if (standing === undefined) answer({ is: 'given up' });
       else if (standing.is === 'new' && work.standing.is === 'new') {
         if (!isRefused) return retry();
-        // The sink refused an input without a row: another worker may have finished it, and its row may be pruned.
-        // Answers `taken`, which releases the message. The queue redelivers it only if no worker has acknowledged it.
+        // The sink refused to insert the input's row, because another worker may have finished the input before a
+        // prune. Answers `taken`, which releases the message. The queue redelivers it only if no worker has
+        // acknowledged it.
         answer({ is: 'overtaken', standing: { is: 'taken', staleInMs: 0 } });
       } else if (standing.is === 'dead' && state === 'dead' && !isRefused) answer({ is: 'committed' });
       else if (standing.is !== 'mine') answer({ is: 'overtaken', standing });
       else if (work.standing.is === 'mine' && standing.position === work.standing.position) return retry();
-      // The input is still unfinished here. So a batch that ends it was not committed, even if the positions match.
+      // If the stored position is the end of the batch, the batch was committed. The exception is a batch that marks
+      // the input as done or dead, because the lookup has found the input unfinished.
       else if (standing.position === to && state !== 'done' && state !== 'dead') answer({ is: 'committed' });
       else answer({ is: 'overtaken', standing });
       return false;

@@ -6,7 +6,7 @@ import type { Step } from './ports.ts';
 
 type Fields = Record<string, unknown>;
 
-/** A step that keeps its record as bytes, and parses them at each access. */
+/** A `Step` that keeps its record as bytes, to save memory. Each access to `record` parses the bytes again. */
 export class LazyStep<R> implements Step<R> {
   declare readonly record: R;
   readonly data: Buffer;

@@ -96,7 +96,7 @@ export class Intake {
 
   /**
    * Finds the version of an input. If that fails, the message stays unacknowledged, and the queue counts a failed
-   * attempt. The input cannot be marked as dead instead, because it has no database row yet.
+   * attempt. The input cannot be marked as dead instead, because the key of its database row depends on the version.
    */
   async #identify(input: Input, requester: Delivery, stopping: AbortSignal): Promise<readonly InputRequest[]> {
     const { identify, log, name } = this.#context;

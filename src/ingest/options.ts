@@ -66,7 +66,7 @@ export interface PipelineOptions<R, T, Q> {
    * times `commitTimeoutMs`. If a message names the input after that, the pipeline reads it again.
    */
   readonly keepMs?: number;
-  /** How many rows of finished inputs the database keeps. Default: all. */
+  /** The number of finished inputs above which the oldest rows are deleted before `keepMs`. Default: no limit. */
   readonly keepInputs?: number;
   /** The logger for problems, such as a pino logger. Default: `process.emitWarning`. */
   readonly log?: QueueLogger;

@@ -42,7 +42,7 @@ export interface InputPage {
 
 /** The counts of inputs that `redrive` or `backfill` has seen, by outcome. */
 export interface Ingested {
-  /** Finished, now or earlier. */
+  /** Finished, now or earlier, or skipped as missing. */
   readonly done: number;
   /** Marked as dead, now or earlier. */
   readonly dead: number;
@@ -119,8 +119,8 @@ export class Pipeline<R = any, T = unknown, Q = never> {
   /**
    * Stops `run`, `redrive` and `backfill`. Resolves when all their work is committed or released. The worker commits a
    * partly read input up to its current position, and another worker continues it. The drain waits at most 10 seconds
-   * for the database, and 15 for the queue. A time-out loses no record, but other workers must wait until the inputs
-   * are stale.
+   * for the database, and 15 for the queue. A time-out loses no record, but other workers must then wait up to twice
+   * `commitTimeoutMs` before they can take over the inputs.
    */
   async drain(): Promise<void> {
     const jobs = [...this.#jobs];
@@ -165,7 +165,8 @@ export class Pipeline<R = any, T = unknown, Q = never> {
     if (reader?.list === undefined) {
       throw invalid('read', 'this reader', 'one that can list inputs', 's3Objects({ client, format: ndjson() })');
     }
-    // Refuses `raw-uri`: its messages and a listing identify an object differently, so both would store its records.
+    // Refuses `raw-uri`. Such a message gives an object another identity than a listing does, so the object's records
+    // would be stored twice.
     if (this.#messages === 'raw-uri') {
       throw invalid('messages', 'raw-uri', 'a form whose inputs can be listed', '"s3-notification"');
     }
@@ -243,7 +244,7 @@ export class Pipeline<R = any, T = unknown, Q = never> {
           repeat(() => worker.heartbeat()),
           repeat(() => job.heartbeat()),
         );
-        // An empty lookup fetches the database's current time.
+        // An empty lookup fetches the database's time (`worker.at`), which the first inputs need as `Move.since`.
         await worker.take([], 0);
         await run(context, worker, stopping.signal, job);
       } catch (error) {

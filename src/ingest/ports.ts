@@ -112,7 +112,7 @@ export interface Step<R> {
   readonly record: R;
   /**
    * The position from which the reader can continue after this record, such as an offset. It is opaque to the pipeline,
-   * and must differ for each step. Rereading an input must give the same records and positions.
+   * and must differ for each record. Rereading an input must give the same records and positions.
    */
   readonly next: string;
   /** The approximate size of the record in memory, if known. It limits the size of batches. */
@@ -145,7 +145,7 @@ export interface Listed extends Input {
 export interface Reader<R, Q = never> {
   /**
    * Reads an input, beginning at a position. `null` is the start. The input is done when the iteration ends. For speed,
-   * yield arrays of steps, such as one for each chunk of 64 KiB. The pipeline asks for the next array only when it has
+   * yield arrays of `Step`, such as one array for each 64 KiB. The pipeline asks for the next array only when it has
    * room, so memory stays bounded.
    *
    * An UnrecoverableError marks the input as dead at its last position. After any other error, the pipeline retries for
@@ -190,9 +190,10 @@ export type Readable =
   | { readonly is: 'new' }
   /**
    * The worker owns the input, and continues at `position`. `failingMs` is the time since the first failure at that
-   * position. It includes the time during which no worker owned the input (see `Move.failingMs`).
+   * position. It includes the time during which no worker owned the input (see `Move.failingMs`). `wasDead` is set if
+   * the input was dead at that position, and has been revived.
    */
-  | { readonly is: 'mine'; readonly position: string | null; readonly failingMs?: number };
+  | { readonly is: 'mine'; readonly position: string | null; readonly failingMs?: number; readonly wasDead?: true };
 
 /** The state of an input, as one worker sees it. */
 export type Standing =
@@ -217,7 +218,8 @@ export interface Move {
   readonly from: Readable;
   /**
    * A time, on the database's clock, at which the queue still had the message. An input without a row may be new, or
-   * finished and already pruned. The sink uses this time to rule out the second case; see `SinkPort.commit`.
+   * finished and already pruned. If its message was still in the queue well after all pruned inputs had finished, the
+   * sink takes the input for new (see `SinkPort.commit`).
    */
   readonly since: number;
   /** The position after the last record of the commit. */
@@ -298,7 +300,7 @@ export interface SinkPort<T> {
    * @returns how many were deleted
    */
   prune(pipeline: string, keep: Keep, limit: number): Promise<number>;
-  /** Lists inputs by key, after the key `after`. */
+  /** Lists inputs in the order of their keys, beginning after the key `after`. */
   list(pipeline: string, request: ListInputs): Promise<readonly InputInfo[]>;
   /**
    * Lists up to 1,000 partly stored inputs with one of these names. An input is partly stored if some records are

@@ -29,8 +29,9 @@ export interface InputRequest {
 /**
  * A worker reads inputs and commits their records. Each start of a pipeline has a new worker.
  *
- * `take` looks up the state of many inputs in one call. Readable inputs wait for one of `concurrency` readers. A reader
- * fills a batch, passes it to the committer, and waits for the commit. It does not wait for an input's last commit.
+ * `take` looks up many inputs in one call to the database, and queues those that this worker may read. Up to
+ * `concurrency` read loops serve that queue. A loop reads a batch, passes it to the committer, and waits for the
+ * commit. After an input's last batch, it starts the next input without waiting.
  */
 export class Worker<R, T> {
   readonly #context: Context<R, T>;
@@ -91,7 +92,7 @@ export class Worker<R, T> {
         standing: { is: 'new' },
         reader: null,
         maxRecords: this.#context.batch.records,
-        isRevived: revive,
+        isRedriven: revive,
         suspectedFault: null,
         recordFaults: [],
         failingSince: null,
@@ -141,7 +142,10 @@ export class Worker<R, T> {
     for (const wake of this.#onChange.splice(0)) wake();
   }
 
-  /** Queues an input for reading if this worker may read it, or else ends it. A null `standing`: the lookup failed. */
+  /**
+   * Queues an input for reading if this worker may read it. Otherwise reports its outcome to the requesters.
+   * @param standing null if the lookup has failed
+   */
   #dispatch(work: ActiveInput<R>, standing: Standing | null): void {
     closeReader(work);
     if (standing === null) this.#end(work, { is: 'open', afterMs: 0 });
@@ -164,7 +168,7 @@ export class Worker<R, T> {
     this.#notify();
   }
 
-  /** Starts readers for ready inputs. */
+  /** Starts read loops for the ready inputs, up to `concurrency`. */
   #read(): void {
     while (this.#ready.length > 0 && this.#readers < this.#context.concurrency) {
       this.#readers++;
@@ -207,13 +211,13 @@ export class Worker<R, T> {
   }
 
   /**
-   * Skips a missing input with no stored records. Its state becomes `waiting`, so a later message can retry it. If a
-   * redrive has revived the input, its state becomes `done` instead.
+   * Skips a missing input that has no stored records. Its row, if it has one, becomes `waiting`, so that a later
+   * message can retry the input. In a redrive, the row becomes `done` instead.
    */
   #skip(work: ActiveInput<R>, err: unknown): void {
     const { log, name } = this.#context;
     log.warn({ err, pipeline: name, input: work.input.name }, 'skipped a missing input');
-    const isUnread = work.standing.is === 'new' || !work.isRevived;
+    const isUnread = work.standing.is === 'new' || !work.isRedriven;
     const state = isUnread ? 'waiting' : 'done';
     void this.#commit(work, NOTHING, state, false).then((committed) => {
       if (isUnread && committed.is === 'committed') this.#end(work, { is: 'done' });
@@ -251,7 +255,7 @@ export class Worker<R, T> {
     work.maxRecords = Math.min(this.#context.batch.records, Math.max(work.maxRecords, 2 * steps.length));
   }
 
-  /** Decides how to continue after the last batch of a read. */
+  /** Handles the result of a commit after the read loop has left the input: ends, retries or resumes the input. */
   #after(work: ActiveInput<R>, filled: ReadBatch<R>, state: InputState, committed: Committed): void {
     const { metrics, log, name, warnThrottled } = this.#context;
     const fields = { pipeline: name, input: work.input.name };
@@ -350,7 +354,7 @@ export class Worker<R, T> {
     });
   }
 
-  /** Continues an input before all others, because its reader is still open. */
+  /** Puts an input first in the queue for reading, so that its reader does not stay open and idle for long. */
   #resume(work: ActiveInput<R>): void {
     this.#ready.unshift(work);
     this.#read();
@@ -360,8 +364,8 @@ export class Worker<R, T> {
 const NOTHING: ReadBatch<never> = { steps: [], bytes: 0, after: 'more' };
 
 /**
- * An empty batch that creates the database row of a failing input. `SinkPort.commit` refuses an input without a row
- * once newer inputs have been pruned. That can happen during long retries, which would then start over.
+ * An empty batch that only writes the database row of a failing input. During long retries, newer inputs may finish and
+ * be pruned. Then `SinkPort.commit` would refuse an input that has no row, and its retries would start over.
  */
 const ROW_ONLY = {
   records: [],

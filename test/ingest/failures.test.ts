@@ -343,6 +343,25 @@ test('a redrive holds only some large payloads at once', async () => {
   expect(mostOpen).toBeLessThan(80);
 });
 
+test('a redrive that rejects bad records still retries a record of an input that was not dead', async () => {
+  const { make, publish, database, texts } = await startWorld();
+  const errors = [new Error('busy'), new SkippedError('gone')];
+  const read = counting(1, () => {
+    if (errors.length > 0) throw errors.shift();
+  });
+  let failures = 1;
+  const write = (records: readonly unknown[], transaction: Database.Database): void => {
+    if (failures-- > 0) throw new Error('a passing fault');
+    for (const record of records) insert(transaction, record);
+  };
+  const pipeline = make({ environment, messages: named, read, write });
+  void pipeline.run();
+  await publish('a');
+  await untilCounted(pipeline, { acknowledged: 1 });
+  expect(await pipeline.redrive(undefined, { badRecords: 'reject' })).toMatchObject({ done: 1 });
+  expect([texts(), rejectsIn(database)]).toEqual([['a 0'], []]);
+});
+
 test('an input that fails, and then is missing, is read when it comes back', async () => {
   const { run, publish, texts } = await startWorld();
   const errors = [new Error('busy'), new SkippedError('gone')];

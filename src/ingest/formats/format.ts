@@ -5,8 +5,8 @@ import type { BadStep, Step } from '../ports.ts';
 import type { Content } from '../readers/content.ts';
 
 /**
- * Parses records from bytes, beginning at `content.from`. It yields an array for each chunk of bytes, even an empty
- * one.
+ * Parses records from bytes, beginning at `content.from`. It yields an array for each chunk of bytes, even if the chunk
+ * has no record, so that the reader does not count as stalled.
  */
 export type Format<R> = (content: Content) => AsyncIterable<readonly (Step<R> | BadStep)[]>;
 
@@ -51,7 +51,8 @@ export class BadRecord extends Error {}
 
 /**
  * Thrown if a bracket or a quote is out of place. The format cannot resynchronize, because it could mistake a fragment
- * for a whole record. So the rest of the file becomes one bad record, or ends the input if it exceeds `RECORD_BYTES`.
+ * for a whole record. So the rest of the file becomes one bad record. If that rest exceeds `RECORD_BYTES`, the input is
+ * marked as dead instead.
  */
 export class BrokenSyntax extends Error {}
 
@@ -70,8 +71,8 @@ export function checkUtf8(bytes: Buffer): void {
 }
 
 /**
- * Parses the record from `at` to `end` into a step. If `parse` throws BadRecord, the step is bad. If it returns
- * undefined, there is no step.
+ * Parses the record between the offsets `at` and `end`, and adds the position after it.
+ * @returns a `BadStep` if `parse` throws BadRecord, and undefined if `parse` finds no record
  */
 export function stepOf<R>(
   content: Content,
@@ -87,6 +88,6 @@ export function stepOf<R>(
   }
 }
 
-/** The error for damage that ends the input, because the format cannot find the next record. */
+/** The error for an unreadable record at the offset `at`. If a format throws it, the input is marked as dead. */
 export const unreadable = (at: number, reason: string): Error =>
   new UnrecoverableError(`The record at byte ${at} cannot be read: ${reason}`);

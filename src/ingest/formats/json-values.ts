@@ -20,7 +20,7 @@ const PIECES = 4_096;
 const BIGINT_DIGITS = 1_000;
 /**
  * The limit of values in one JSON record, counted by its commas, colons and opening brackets. Without it, 16 MiB of
- * `[{},{},…]` would exhaust a heap of 512 MB after every restart.
+ * `[{},{},…]` would exhaust a heap of 512 MB. The process would crash on the same record after each restart.
  */
 const MAX_VALUES = Math.floor(getHeapStatistics().heap_size_limit / 160);
 /** A numeric key such as `"34"` counts as this many extra values, because V8 allocates an array for such keys. */

@@ -17,7 +17,7 @@ import { at, jsonOf } from './json.ts';
 /** The result for one part of a message. */
 type Part = { readonly input: Input } | { readonly discarded: string } | { readonly malformed: string };
 
-/** The maximum number of nested envelopes around a notification. The route EventBridge → SNS → SQS adds two. */
+/** The maximum number of nested SNS envelopes that are unwrapped around a notification. */
 const ENVELOPES = 3;
 
 /**

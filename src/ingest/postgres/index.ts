@@ -69,8 +69,13 @@ class PostgresSink implements SinkPort<PoolClient> {
     if (toTake.length > 0) {
       const values = [pipeline, token, toTake, revive, staleMs];
       const taken = await this.#query<TakenRow>(SQL.take, values, timeoutMs);
-      for (const { id, position, failingMs } of taken) {
-        standings.set(id, { is: 'mine', position, ...(failingMs !== null && { failingMs }) });
+      for (const { id, position, failingMs, wasDead } of taken) {
+        standings.set(id, {
+          is: 'mine',
+          position,
+          ...(failingMs !== null && { failingMs }),
+          ...(wasDead && { wasDead }),
+        });
       }
     }
     return { at, standings };
@@ -142,6 +147,7 @@ interface TakenRow {
   readonly id: string;
   readonly position: string | null;
   readonly failingMs: number | null;
+  readonly wasDead: boolean;
 }
 
 /** The time-out of all calls except commits and look-ups. */

@@ -51,8 +51,8 @@ export const TABLES = /* sql */ `
 export const LOCK_TABLES = 'SELECT pg_advisory_xact_lock(4914190331)';
 
 /**
- * The condition for taking over an input: it has no owner, or its owner is the caller or is stale. $4 allows dead
- * inputs too.
+ * The condition for taking over an input: it has no owner, the caller ($2) owns it already, or its owner has sent no
+ * heartbeat for $5 ms. If $4 is true, dead inputs match too.
  */
 const MAY_TAKE = `(state = 'waiting' OR (state = 'dead' AND $4)
   OR (state = 'reading' AND (owner = $2 OR updated_at <= clock_timestamp() - $5 * interval '1 ms')))`;
@@ -74,9 +74,11 @@ export const SQL = {
     WHERE p.name = $1`,
   /** Takes ownership of inputs. It locks their rows in key order, to prevent deadlocks between workers. */
   take: `UPDATE ebbmark_inputs i SET state = 'reading', owner = $2, error = NULL, updated_at = clock_timestamp()
-    FROM (SELECT id FROM ebbmark_inputs WHERE pipeline = $1 AND id = ANY ($3) AND ${MAY_TAKE} ORDER BY id FOR UPDATE) l
+    FROM (SELECT id, state FROM ebbmark_inputs
+      WHERE pipeline = $1 AND id = ANY ($3) AND ${MAY_TAKE} ORDER BY id FOR UPDATE) l
     WHERE i.pipeline = $1 AND i.id = l.id
-    RETURNING i.id, i.position, ${epochMs('clock_timestamp() - i.failing_since')} AS "failingMs"`,
+    RETURNING i.id, i.position, ${epochMs('clock_timestamp() - i.failing_since')} AS "failingMs",
+      l.state = 'dead' AS "wasDead"`,
   renew: `UPDATE ebbmark_inputs SET updated_at = clock_timestamp() WHERE pipeline = $1 AND id = ANY (ARRAY(
     SELECT id FROM ebbmark_inputs WHERE pipeline = $1 AND id = ANY ($2) AND state = 'done' FOR UPDATE SKIP LOCKED))`,
   insert: `INSERT INTO ebbmark_inputs

@@ -42,8 +42,8 @@ export interface SqsOptions {
   /** An `SQS` from @aws-sdk/client-sqs: `new SQS({ region: 'eu-west-1' })`. */
   readonly client: SqsCalls;
   /**
-   * The name of a message attribute in which publishers put a unique id. If the attribute is missing, the pipeline uses
-   * the `MessageId`, which changes when SQS moves the message back from its dead letters.
+   * The name of a message attribute in which publishers put a unique id. Without it, the pipeline uses the `MessageId`.
+   * That id changes when SQS moves a message back from its dead letters, so an inline message could be stored twice.
    */
   readonly idAttribute?: string | undefined;
 }

@@ -15,7 +15,8 @@ export interface ReaderOptions<R> {
    * - `dead`, the default, marks the input as dead with an error.
    * - `skip` logs the input, and acknowledges its message. A partly stored input still becomes dead.
    *
-   * One exception to `dead`: if a raw URI is already missing when its message arrives, the queue retries the message.
+   * `dead` has one exception. If a `raw-uri` message names a file that is already missing, the input is not marked as
+   * dead, and the queue retries the message.
    */
   readonly missing?: 'dead' | 'skip';
 }

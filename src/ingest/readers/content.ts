@@ -16,8 +16,8 @@ import { unwrapped } from '../decoding/layers.ts';
 import { PrefixChecksum } from './prefix-checksum.ts';
 
 /**
- * The size limit of a chunk. It is small, because a format parses a whole chunk at once. The records can take 200 times
- * the chunk's memory. A chunk of tiny bad records blocks the event loop for 250 ms.
+ * The size limit of a chunk. It is small, because a format parses a whole chunk at once, which blocks the event loop.
+ * Tiny bad records are especially slow, and parsed records can take 200 times the chunk's memory.
  */
 const CHUNK_BYTES = 8_192;
 /** After parsing for this long, a reader gives the event loop a turn. */
@@ -60,7 +60,7 @@ export class Content {
 
   /**
    * @param position an earlier result of the method `position`. Null means the start
-   * @param version the expected tag at the start. Default: any
+   * @param version the tag that the content must have, if `position` is null. Default: any
    */
   constructor(open: Open, position: string | null, version = '', signal?: AbortSignal) {
     this.#open = open;

@@ -21,7 +21,8 @@ const REDIRECTS = [300, 301, 302, 303, 307, 308];
 const MAX_REDIRECTS = 5;
 
 /**
- * Reads http and https addresses. The messages contain these addresses, so accept messages only from trusted senders.
+ * Reads http and https addresses. It fetches any address that a message names, and sends `headers` there. So accept
+ * messages only from trusted senders.
  */
 export function http<R>(options: HttpOptions<R>): Reader<R> {
   checkFields(options, '', 'options of http', new Set([...READER_OPTIONS, 'headers']), '{"format": ndjson()}');

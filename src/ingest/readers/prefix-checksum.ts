@@ -21,7 +21,7 @@ export class PrefixChecksum {
     while (this.#offset < offset) {
       const chunk = this.#chunks[0]!;
       const part = chunk.subarray(0, offset - this.#offset);
-      // For an empty buffer, Node's `crc32` can return 0.
+      // Skips an empty buffer, for which Node's `crc32` can return 0 instead of the checksum so far.
       if (part.length > 0) this.#crc = crc32(part, this.#crc);
       this.#offset += part.length;
       if (part.length === chunk.length) this.#chunks.shift();

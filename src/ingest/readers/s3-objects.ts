@@ -113,7 +113,7 @@ export function s3Objects<R>(options: S3ObjectsOptions<R>): Reader<R, S3Listing>
   };
 }
 
-/** Parses an S3 address. `new URL` cannot do it, because it would treat `..` as a folder. */
+/** Parses an S3 address. `new URL` would change a key that contains `..`, by resolving it as in a file path. */
 function objectOf(uri: string): { readonly Bucket: string; readonly Key: string } {
   const [, Bucket, Key] = /^s3:\/\/([^/]+)\/(.+)$/s.exec(uri) ?? [];
   if (Bucket === undefined || Key === undefined) {
@@ -144,7 +144,8 @@ async function* listed(
 ): AsyncGenerator<readonly Listed[]> {
   let next: { KeyMarker?: string; VersionIdMarker?: string } | null = {};
   while (next !== null) {
-    // Lists versions, because a backfill must give each object the same identity as its notification does.
+    // Lists versions, because an object's identity includes its version id. A backfill must give each object the same
+    // identity as its notification does, or the records would be stored twice.
     const page = await client.listObjectVersions(
       { Bucket: bucket, ...(prefix && { Prefix: prefix }), ...next },
       { abortSignal },

@@ -154,7 +154,12 @@ class SqliteSink<D extends SqliteDatabase> implements SinkPort<D> {
         if (!mayWrite) return null;
         take.run(token, now, pipeline, key);
         const { position, failingSince } = row;
-        standings.set(key, { is: 'mine', position, ...(failingSince !== null && { failingMs: now - failingSince }) });
+        standings.set(key, {
+          is: 'mine',
+          position,
+          ...(failingSince !== null && { failingMs: now - failingSince }),
+          ...(row.state === 'dead' && { wasDead: true }),
+        });
       }
     }
     return standings;

@@ -173,7 +173,7 @@ export function sinkConformance<T>(name: string, open: () => Promise<SinkUnderTe
       const [listed] = await under.sink.list(pipeline, { state: 'dead', limit: 10 });
       expect(listed).toMatchObject({ id: keyOf(input), state: 'dead', position: '1', records: 1, input });
       expect(listed!.error).toContain('line 2 is no JSON');
-      expect(await standing(by, input, true)).toEqual({ is: 'mine', position: '1' });
+      expect(await standing(by, input, true)).toEqual({ is: 'mine', position: '1', wasDead: true });
       expect(await under.sink.list(pipeline, { state: 'dead', limit: 10 })).toEqual([]);
     });
 
