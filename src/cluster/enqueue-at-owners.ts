@@ -10,7 +10,8 @@ export function enqueueAtOwner(router: Router, topic: string, task: TaskInput, g
   return router.untilOwned('enqueue', [topic, task, given], ({ store }, isRetry) => {
     firstTriedAt ??= store.now();
     const options = isRetry ? { ...given, firstTriedAt } : given;
-    return router.once(shardOf(String(topic), store.shards), 'enqueue', [topic, task, options]);
+    const answer = router.once(shardOf(String(topic), store.shards), 'enqueue', [topic, task, options]);
+    return isRetry ? unlessRefused(answer) : answer;
   });
 }
 
@@ -31,12 +32,30 @@ export function enqueueAtOwners(
     const ownerOf = (topic: string): string => members.ownerOf(shardOf(topic, store.shards))?.name ?? 'nobody';
     const owners = new Set(Array.isArray(tasks) ? tasks.map((task) => ownerOf(String(task?.topic))) : []);
     const [owner = members.name] = owners;
-    if (owners.size <= 1) return router.named(owner, 'enqueueMany', [tasks, options]);
     // Each part looks up its owners again. So if a shard moves, only that part is retried.
-    return enqueueInParts(tasks, options, ownerOf, (_owner, part, ofPart) =>
-      enqueueAtOwners(router, part, ofPart).catch(unknownOutcome),
-    );
+    const answer =
+      owners.size <= 1
+        ? router.named(owner, 'enqueueMany', [tasks, options])
+        : enqueueInParts(tasks, options, ownerOf, (_owner, part, ofPart) =>
+            enqueueAtOwners(router, part, ofPart).catch(unknownOutcome),
+          );
+    return isRetry ? unlessRefused(answer) : answer;
   });
+}
+
+/**
+ * Passes on the answer to a retry, unless it refuses a task. The unanswered try may have stored that task, for example
+ * before the store was full.
+ * @throws QueueError `outcome-unknown`
+ */
+function unlessRefused<T extends EnqueueResult | readonly EnqueueResult[]>(answer: Promise<T> | null) {
+  const check = (results: T): T => {
+    const refusal = [results as EnqueueResult].flat().find((result) => result.id === null);
+    if (refusal === undefined) return results;
+    const detail = `A try got no answer, and its retry refused a task with \`${refusal.code}\`. Repeat the call.`;
+    throw new QueueError('outcome-unknown', detail);
+  };
+  return answer?.then(check) ?? null;
 }
 
 function unknownOutcome(error: unknown): never {

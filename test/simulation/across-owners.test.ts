@@ -215,6 +215,27 @@ test('a forwarded write is not reported as refused if its unanswered first try h
     expect(await calls).toMatchObject([{ reason: { code: 'outcome-unknown' } }]);
   }));
 
+test('a replacement is not reported as refused if its unanswered first try has succeeded', () =>
+  inCluster({ ...CLUSTER, servers: 2 }, async ({ loop, running: [caller, owner], network }) => {
+    const { queue } = owner!;
+    const index = (await queue.servers()).findIndex(({ status }) => status?.startedAt === queue.status().startedAt);
+    const topic = (await topicsOf(queue))[index]!;
+    const task = { payload: 'a long payload', messageId: 'a', onDuplicate: 'replace' } as const;
+    await queue.enqueue(topic, task);
+    network.lostAnswers = 1;
+    const calls = Promise.allSettled([
+      caller!.queue.enqueue(topic, [task]),
+      caller!.queue.enqueueMany([{ topic, ...task }]),
+    ]);
+    caller!.process.pause();
+    await loop.sleep(100);
+    network.lostAnswers = 0;
+    await queue.enqueue(topic, { ...task, payload: 1 });
+    await queue.configure(topic, { maxWaitingBytes: 1 });
+    caller!.process.resume();
+    expect(await calls).toMatchObject(Array(2).fill({ reason: { code: 'outcome-unknown' } }));
+  }));
+
 test('a server that was frozen beyond the dedup window does not repeat an unanswered enqueue', () =>
   inCluster({ ...CLUSTER, servers: 2 }, async ({ loop, running: [frozen, other], network }) => {
     const [{ queue }, dedupWindowMs] = [other!, 120_000];
