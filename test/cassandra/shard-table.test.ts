@@ -41,6 +41,23 @@ test('a poll reads one row of the shard table, and all rows only after a change'
   expect(await poll()).toEqual({ owners: [first, second], rows: 1 });
 });
 
+test('a poll does not cache a read that has the new marker but the former owners', async () => {
+  const { keyspace, store, other } = await twoStores();
+  const { database } = keyspace;
+  const { read } = database;
+  const formerRows = (await other.shardTable.view()).shards;
+  const released = store.shardTable.release([1]);
+  await store.flushShards(released);
+  await store.shardTable.give(released, other.shardTable.name);
+  database.read = async (query) => {
+    const found = await read(query);
+    return query.table === SHARD ? found.map((row) => ({ ...row, ...formerRows[row.shard as number] })) : found;
+  };
+  expect(other.shardTable.accept(await other.shardTable.view())).toEqual([]);
+  database.read = read;
+  expect(other.shardTable.accept(await other.shardTable.view())).toEqual([1]);
+});
+
 test.each([2, 8])('a keyspace of 4 shards refuses the snapshot of one with %i', async (shards) => {
   const [old, { keyspace }] = [await memoryKeyspace(undefined, shards), await memoryKeyspace(undefined, 4)];
   const open = () => startKeyspace(keyspace, { shards: null, consistency: 'global', isNew: false });

@@ -32,7 +32,7 @@ import {
 import type { Keyspace } from './keyspace.ts';
 import { shardOfWrite, type Write } from './record.ts';
 import { bytesOfWrite, type TableWriter } from './table-writer.ts';
-import type { Cells, ConditionalMutation } from './wide-column.ts';
+import type { ConditionalMutation } from './wide-column.ts';
 import { JOURNAL, SERVER, SHARD } from './wide-tables.ts';
 
 /** A row of the table `server`, with the state of the server's journal. */
@@ -65,10 +65,7 @@ export interface View {
 
 /** The partition key of all owners in `shard`, and all rows in `server`. So one batch can move several shards. */
 const PART = 'all';
-/**
- * The key of a marker row, which records the last change of the table. It sorts first, so a read of the whole table
- * fetches it first. The shard rows of that read are therefore at least as new as the marker.
- */
+/** The key of a marker row, which has the `since` of the table's last change. It sorts before the shards. */
 const MARKER = { part: PART, shard: -1 };
 const COLUMNS = ['shard', 'owner', 'since'];
 /**
@@ -98,8 +95,8 @@ export class ShardTable {
   readonly #releases = new Map<number, number>();
   /** Journal replays by shard. If `take` stops waiting for a replay, the next `take` waits for the same replay. */
   readonly #replays = new Map<number, { readonly since: number | null; readonly done: Promise<void> }>();
-  /** The last read of the whole table. */
-  #known: { readonly marker: Cells; readonly shards: readonly Shard[] } | null = null;
+  /** The last read of the whole table. Null: that read may lack the marker's change. */
+  #known: { readonly marker: Shard; readonly shards: readonly Shard[] } | null = null;
   #hadUnreadableJournal = false;
 
   constructor(keyspace: Keyspace, journal: Journal, writer: TableWriter, commit: () => Promise<void>) {
@@ -306,7 +303,7 @@ export class ShardTable {
     const { servers } = await serversOf(this.#keyspace, this.#hadUnreadableJournal);
     // Reads the owners after the servers. In the other order, a server could take a shard and close its journal between
     // the reads, and this would delete a journal that a failover needs.
-    const shards = await this.#readIfChanged();
+    const shards = await this.#read();
     const { database, clock } = this.#keyspace;
     const owners = new Set(shards.map(({ owner }) => owner));
     const others = servers.filter(({ name }) => !owners.has(name));
@@ -370,7 +367,11 @@ export class ShardTable {
     const rows = await database.read({ table: SHARD, key: { part: PART }, columns: COLUMNS, serial });
     const stored = new Map(rows.map((row) => [row.shard, row as unknown as Shard]));
     const shards = Array.from({ length }, (_, shard) => stored.get(shard) ?? { shard, owner: null, since: null });
-    if (rows[0]?.shard === MARKER.shard) this.#known = { marker: rows[0], shards };
+    // Caches the rows only if one of them shows the marker's change. A replica can have the marker before the other rows
+    // of its batch, because a poll repairs only the marker (Cassandra's read repair).
+    const marker = stored.get(MARKER.shard);
+    const isCurrent = marker !== undefined && shards.some(({ since }) => since === marker.since);
+    this.#known = isCurrent ? { marker, shards } : null;
     return shards;
   }
 }

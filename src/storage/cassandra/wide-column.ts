@@ -5,6 +5,7 @@
  * A table consists of partitions, and a partition of rows in the order of their clustering columns. Text sorts by its
  * bytes in UTF-8. Each cell has a timestamp, and the latest write of a cell wins. A deletion wins a tie. A read sees
  * each write that succeeded before it began. It returns its rows page by page, so they need not be from one moment.
+ * Until a batch has succeeded, a read may see only some of its rows, even within one partition.
  *
  * Each method has a time-out. It throws `StoreUnavailableError` if a later attempt may succeed, and
  * `PartitionUnavailableError` if other partitions may work meanwhile.
