@@ -447,6 +447,12 @@ export const KEYSPACE_MUTANTS: readonly Mutant[] = [
     'stored === row',
   ),
   onKeyspace(
+    'torn-read-cached',
+    "a server caches a read of the shard table that has a batch's marker, but not its new owners",
+    'marker !== undefined && shards.some(({ since }) => since === marker.since)',
+    'marker !== undefined',
+  ),
+  onKeyspace(
     'hand-over-not-fenced',
     'a late hand-over succeeds during a replay, so its recipient serves a half-replayed shard',
     'if (unfenced.size === 0) return shards;',

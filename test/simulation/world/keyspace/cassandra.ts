@@ -5,6 +5,7 @@ import { type CASSANDRA_LIMITS, MemoryDatabase } from '../../wide-column/memory-
 import type { EventLoop } from '../event-loop.ts';
 import type { Faults } from '../faults.ts';
 import { EPOCH, type ServerProcess } from '../server-process.ts';
+import { LaggingReplicas } from './lagging-replicas.ts';
 
 /** How requests fail during an outage: at once, or by a time-out. */
 export type Outage = 'refused' | 'silent';
@@ -20,6 +21,7 @@ export class SimulatedCassandra {
   readonly loop: EventLoop;
   readonly faults: Faults;
   readonly data: MemoryDatabase;
+  readonly replicas: LaggingReplicas;
   readonly hasClockFaults: boolean;
   /** The error of each node's clock, in milliseconds. */
   readonly clockErrors = [0, 0, 0];
@@ -39,6 +41,7 @@ export class SimulatedCassandra {
     this.loop = loop;
     this.faults = faults;
     this.data = new MemoryDatabase(() => this.now(), limits);
+    this.replicas = new LaggingReplicas(this.data, faults.random);
     this.hasClockFaults = hasClockFaults;
     this.#onApplied = onApplied;
   }
@@ -58,13 +61,14 @@ export class SimulatedCassandra {
 
   writeIf(writer: ServerProcess, mutations: readonly ConditionalMutation[]): boolean {
     this.finishProposals(mutations[0]!.table);
-    const isApplied = this.data.writeIf(mutations);
+    const isApplied = this.replicas.writeIf(mutations);
     if (isApplied) this.#onApplied(writer, mutations);
     return isApplied;
   }
 
   finishProposals(table: WideTable): void {
     for (const [finish, of] of this.#proposals) if (of === table) finish();
+    this.replicas.catchUp(table);
   }
 
   /** Executes a write whose sender gets no answer. @param conditionalOn the table of a conditional write */

@@ -49,8 +49,10 @@ export class SimulatedConnection implements WideColumnDatabase {
   }
 
   async read(query: RowsQuery): Promise<readonly Cells[]> {
+    const { data, replicas } = this.#cassandra;
     if (query.serial) await this.#request(query.table, false, () => this.#cassandra.finishProposals(query.table));
-    return this.#readPages(query.table, this.#cassandra.data.read(query));
+    const rows = await this.#readPages(query.table, data.read(query));
+    return query.serial ? rows : replicas.mix(query, rows);
   }
 
   readRange(query: RangeQuery): Promise<readonly Cells[]> {
@@ -71,9 +73,12 @@ export class SimulatedConnection implements WideColumnDatabase {
   }
 
   async writeIf(mutations: readonly ConditionalMutation[]): Promise<Outcome> {
+    const { table } = mutations[0]!;
     try {
       const run = (): boolean => this.#cassandra.writeIf(this.#process, mutations);
-      return { kind: (await this.#request(mutations[0]!.table, true, run, mutations)) ? 'applied' : 'refused' };
+      const isApplied = await this.#request(table, true, run, mutations);
+      this.#cassandra.replicas.catchUp(table);
+      return { kind: isApplied ? 'applied' : 'refused' };
     } catch (error) {
       if (error instanceof TimeoutError) return { kind: 'unknown', error };
       throw error;
