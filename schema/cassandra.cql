@@ -336,6 +336,7 @@ CREATE TABLE IF NOT EXISTS ebbmark.shard (
   shard int,                           -- A hash of a topic's name selects its shard. The row -1 names the last change.
   owner text,                          -- The name of the server.
   since bigint,                        -- When the owner got the shard, in microseconds. Each change raises it.
+  changed int,                         -- Only in the row -1: how many shards the last change has set. A reader may see only some at first.
   PRIMARY KEY ((part), shard)
 ) WITH comment = 'Leveled compaction: rows are overwritten and read by key. Grace of ten days: a cleared value must not come back before a repair.'
   AND compaction = {'class': 'LeveledCompactionStrategy'}

@@ -41,21 +41,22 @@ test('a poll reads one row of the shard table, and all rows only after a change'
   expect(await poll()).toEqual({ owners: [first, second], rows: 1 });
 });
 
-test('a poll does not cache a read that has the new marker but the former owners', async () => {
+test.each([0, 1])("a poll does not cache a read that has %i of a batch's two shards", async (seen) => {
   const { keyspace, store, other } = await twoStores();
   const { database } = keyspace;
   const { read } = database;
-  const formerRows = (await other.shardTable.view()).shards;
-  const released = store.shardTable.release([1]);
+  const formerRows = (await other.shardTable.view()).shards.slice(0, 2 - seen);
+  const released = store.shardTable.release([0, 1]);
   await store.flushShards(released);
   await store.shardTable.give(released, other.shardTable.name);
   database.read = async (query) => {
     const found = await read(query);
     return query.table === SHARD ? found.map((row) => ({ ...row, ...formerRows[row.shard as number] })) : found;
   };
-  expect(other.shardTable.accept(await other.shardTable.view())).toEqual([]);
+  const accept = async () => other.shardTable.accept(await other.shardTable.view());
+  expect(await accept()).toHaveLength(seen);
   database.read = read;
-  expect(other.shardTable.accept(await other.shardTable.view())).toEqual([1]);
+  expect(await accept()).toHaveLength(2 - seen);
 });
 
 test.each([2, 8])('a keyspace of 4 shards refuses the snapshot of one with %i', async (shards) => {

@@ -32,7 +32,7 @@ import {
 import type { Keyspace } from './keyspace.ts';
 import { shardOfWrite, type Write } from './record.ts';
 import { bytesOfWrite, type TableWriter } from './table-writer.ts';
-import type { ConditionalMutation } from './wide-column.ts';
+import type { Cells, ConditionalMutation } from './wide-column.ts';
 import { JOURNAL, SERVER, SHARD } from './wide-tables.ts';
 
 /** A row of the table `server`, with the state of the server's journal. */
@@ -65,9 +65,8 @@ export interface View {
 
 /** The partition key of all owners in `shard`, and all rows in `server`. So one batch can move several shards. */
 const PART = 'all';
-/** The key of a marker row, which has the `since` of the table's last change. It sorts before the shards. */
+/** The key of a marker row, which records the table's last change. It sorts before the shards. */
 const MARKER = { part: PART, shard: -1 };
-const COLUMNS = ['shard', 'owner', 'since'];
 /**
  * How long a dead server's journal stays. A server that was only paused reads it to learn the outcome of its last
  * commit.
@@ -95,8 +94,8 @@ export class ShardTable {
   readonly #releases = new Map<number, number>();
   /** Journal replays by shard. If `take` stops waiting for a replay, the next `take` waits for the same replay. */
   readonly #replays = new Map<number, { readonly since: number | null; readonly done: Promise<void> }>();
-  /** The last read of the whole table. Null: that read may lack the marker's change. */
-  #known: { readonly marker: Shard; readonly shards: readonly Shard[] } | null = null;
+  /** The last read of the whole table. Null: that read may lack a part of the marker's change. */
+  #known: { readonly marker: Cells; readonly shards: readonly Shard[] } | null = null;
   #hadUnreadableJournal = false;
 
   constructor(keyspace: Keyspace, journal: Journal, writer: TableWriter, commit: () => Promise<void>) {
@@ -340,7 +339,11 @@ export class ShardTable {
         expect: { owner: shard.owner, since: shard.since },
       }),
     );
-    mutations.push({ kind: 'put', table: SHARD, cells: { ...MARKER, owner: this.name, since } });
+    mutations.push({
+      kind: 'put',
+      table: SHARD,
+      cells: { ...MARKER, owner: this.name, since, changed: shards.length },
+    });
     const wasApplied = async (): Promise<boolean> => {
       const found = await this.#read(true);
       // Checks all rows, because one match does not prove that this batch was applied. A peer's `#fenceHandOvers` may
@@ -358,19 +361,23 @@ export class ShardTable {
   async #readIfChanged(): Promise<readonly Shard[]> {
     const known = this.#known;
     if (known === null) return this.#read();
-    const [marker] = await this.#keyspace.database.read({ table: SHARD, key: MARKER, columns: COLUMNS });
+    const [marker] = await this.#keyspace.database.read({ table: SHARD, key: MARKER });
     return isDeepStrictEqual(marker, known.marker) ? known.shards : this.#read();
   }
 
   async #read(serial = false): Promise<readonly Shard[]> {
     const { database, shards: length } = this.#keyspace;
-    const rows = await database.read({ table: SHARD, key: { part: PART }, columns: COLUMNS, serial });
-    const stored = new Map(rows.map((row) => [row.shard, row as unknown as Shard]));
-    const shards = Array.from({ length }, (_, shard) => stored.get(shard) ?? { shard, owner: null, since: null });
-    // Caches the rows only if one of them shows the marker's change. A replica can have the marker before the other rows
+    const rows = await database.read({ table: SHARD, key: { part: PART }, serial });
+    const stored = new Map(rows.map((row) => [row.shard, row]));
+    const shards = Array.from({ length }, (_, shard) => {
+      const { owner = null, since = null } = stored.get(shard) ?? {};
+      return { shard, owner, since } as Shard;
+    });
+    // Caches the rows only if they show all of the marker's change. A replica can have the marker before the other rows
     // of its batch, because a poll repairs only the marker (Cassandra's read repair).
     const marker = stored.get(MARKER.shard);
-    const isCurrent = marker !== undefined && shards.some(({ since }) => since === marker.since);
+    const isCurrent =
+      marker !== undefined && shards.filter(({ since }) => since === marker.since).length === marker.changed;
     this.#known = isCurrent ? { marker, shards } : null;
     return shards;
   }

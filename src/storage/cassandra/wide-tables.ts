@@ -87,6 +87,11 @@ export const SHARD: WideTable = {
     ['shard', 'int', "A hash of a topic's name selects its shard. The row -1 names the last change."],
     ['owner', 'text', 'The name of the server.'],
     ['since', 'bigint', 'When the owner got the shard, in microseconds. Each change raises it.'],
+    [
+      'changed',
+      'int',
+      'Only in the row -1: how many shards the last change has set. A reader may see only some at first.',
+    ],
   ],
   partition: ['part'],
   clustering: ['shard'],

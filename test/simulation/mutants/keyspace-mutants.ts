@@ -448,9 +448,9 @@ export const KEYSPACE_MUTANTS: readonly Mutant[] = [
   ),
   onKeyspace(
     'torn-read-cached',
-    "a server caches a read of the shard table that has a batch's marker, but not its new owners",
-    'marker !== undefined && shards.some(({ since }) => since === marker.since)',
-    'marker !== undefined',
+    'a server caches a read of the shard table that has only some rows of a batch',
+    '.length === marker.changed',
+    '.length >= 0',
   ),
   onKeyspace(
     'hand-over-not-fenced',
