@@ -107,8 +107,9 @@ export class Membership {
 
   /** Retries opening the store after any kind of error, because an operator may fix the cause meanwhile. */
   async #retryOpen(open: () => Promise<Keyspace>): Promise<void> {
-    for (let failures = 1; !this.isStopped; failures++) {
+    for (let failures = 1; ; failures++) {
       await pause(this.env, retryMs(this.env, failures));
+      if (this.isStopped) return;
       try {
         await this.#openAndJoin(open);
         return;
@@ -131,6 +132,7 @@ export class Membership {
 
   async #openAndJoin(open: () => Promise<Keyspace>): Promise<void> {
     const keyspace = await open();
+    if (this.isStopped) return keyspace.close();
     this.#clock = keyspace.clock;
     await this.#join(keyspace).catch(async (error: unknown) => {
       await keyspace.close();
@@ -164,7 +166,7 @@ export class Membership {
     this.session = { keyspace, store, queue, members };
     this.#isRejoining = false;
     this.#onOwnersChanged();
-    if (this.#address !== null) await members.reachableAt(this.#address);
+    if (this.#address !== null && !this.isStopped) await members.reachableAt(this.#address);
     if (this.isStopped) await this.#leave();
   }
 

@@ -113,3 +113,17 @@ test('while stalled writes use up their budget, a server keeps its shards, and c
     expect(queue.status().shards.owned).toBe(2);
   });
 });
+
+test('a server that stops before it has reached its database does not join afterwards', () =>
+  inCluster({ servers: 1, timeScale: 1_000 }, async ({ loop, servers, cassandra }) => {
+    await servers.stopAll();
+    cassandra.outages.set(null, 'refused');
+    servers.add();
+    await loop.sleep(30_000);
+    await servers.running[0]!.queue.stop();
+    cassandra.outages.clear();
+    let requests = 0;
+    cassandra.beforeRequest.add(() => requests++);
+    await loop.sleep(60_000);
+    expect(requests).toBe(0);
+  }));
