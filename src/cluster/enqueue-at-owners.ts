@@ -44,16 +44,15 @@ export function enqueueAtOwners(
 }
 
 /**
- * Passes on the answer to a retry, unless it refuses a task. The unanswered try may have stored that task, for example
- * before the store was full.
+ * Passes on the answer to a retry, unless it refuses a task or a replacement. The unanswered try may have stored that
+ * payload, for example before the store was full, or before a worker leased the task.
  * @throws QueueError `outcome-unknown`
  */
 function unlessRefused<T extends EnqueueResult | readonly EnqueueResult[]>(answer: Promise<T> | null) {
   const check = (results: T): T => {
-    const refusal = [results as EnqueueResult].flat().find((result) => result.id === null);
-    if (refusal === undefined) return results;
-    const detail = `A try got no answer, and its retry refused a task with \`${refusal.code}\`. Repeat the call.`;
-    throw new QueueError('outcome-unknown', detail);
+    const all = [results as EnqueueResult].flat();
+    if (!all.some((result) => result.id === null || result.replaced === false)) return results;
+    throw new QueueError('outcome-unknown', 'The owner may have stored a task that it then refused in a retry.');
   };
   return answer?.then(check) ?? null;
 }

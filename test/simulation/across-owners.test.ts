@@ -215,7 +215,7 @@ test('a forwarded write is not reported as refused if its unanswered first try h
     expect(await calls).toMatchObject([{ reason: { code: 'outcome-unknown' } }]);
   }));
 
-test('a replacement is not reported as refused if its unanswered first try has succeeded', () =>
+test.each(['full', 'leased'])('an unanswered replacement is not reported as refused when its topic is %s', (state) =>
   inCluster({ ...CLUSTER, servers: 2 }, async ({ loop, running: [caller, owner], network }) => {
     const { queue } = owner!;
     const index = (await queue.servers()).findIndex(({ status }) => status?.startedAt === queue.status().startedAt);
@@ -231,10 +231,11 @@ test('a replacement is not reported as refused if its unanswered first try has s
     await loop.sleep(100);
     network.lostAnswers = 0;
     await queue.enqueue(topic, { ...task, payload: 1 });
-    await queue.configure(topic, { maxWaitingBytes: 1 });
+    await (state === 'full' ? queue.configure(topic, { maxWaitingBytes: 1 }) : queue.lease({ topics: [topic] }));
     caller!.process.resume();
     expect(await calls).toMatchObject(Array(2).fill({ reason: { code: 'outcome-unknown' } }));
-  }));
+  }),
+);
 
 test('a server that was frozen beyond the dedup window does not repeat an unanswered enqueue', () =>
   inCluster({ ...CLUSTER, servers: 2 }, async ({ loop, running: [frozen, other], network }) => {
