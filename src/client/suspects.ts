@@ -19,7 +19,10 @@ const LAST_HEAD_START_MS = 3_600_000;
 const admitted = new Map<Delivery, number>();
 const snoozes = new Set<Promise<void>>();
 
-/** Whether any admitted suspect may still have a head start. Also removes all other suspects from `admitted`. */
+/**
+ * Whether this process runs a suspect that may still have a head start. First removes each suspect from `admitted` that
+ * has ended, or has used up the longest head start.
+ */
 export function runsSuspect(): boolean {
   for (const [suspect, at] of admitted)
     if (suspect.hasEnded || performance.now() - at >= LAST_HEAD_START_MS) admitted.delete(suspect);

@@ -63,8 +63,8 @@ export const KNOBS = {
   /** An enqueue also unparks its topic if this many commits have changed the topic since it was loaded. */
   busyTopicCommits: 10,
   /**
-   * A feed's scan of the active index leaves a topic to the next scan if the topic entered the index this long after
-   * the scan began. Otherwise new topics with ascending names could prolong one scan for ever.
+   * The cut-off for new topics in a feed's scan of the active index, measured from the scan's start. Topics that enter
+   * the index later wait for the next scan. Otherwise new topics with ascending names could prolong one scan for ever.
    */
   listedLaterMs: 10_000,
   /** The most feeds in the feeder's cache. A feed searches one prefix for parked topics. */

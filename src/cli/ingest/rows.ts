@@ -26,7 +26,7 @@ export interface Layout {
   readonly isCsv: boolean;
 }
 
-/** Whether a value is an object or an array of JSON. */
+/** Whether a value is a JSON object or a JSON array. */
 export const isObject = (value: unknown): value is Readonly<Record<string, unknown>> =>
   typeof value === 'object' && value !== null && !(value instanceof JsonNumber) && !(value instanceof Uint8Array);
 

@@ -206,10 +206,12 @@ export class LeaseWaiters {
   }
 
   /**
-   * Serves the woken waiters, with their API keys taking turns. It then offers their topics again, and repeats until no
-   * more waiters wake. Waiters that name many topics or prefixes (over `KNOBS.wideSearches` searches) are slow to
-   * serve, and share the budget `KNOBS.searchesPerCommit`. Once it is used up, the remaining ones wait for the next
-   * commit.
+   * Serves the woken waiters, round-robin by API key. Then offers the topics that woke them to other waiters, and
+   * repeats until no more waiters wake.
+   *
+   * A wide waiter names so many topics or prefixes that it needs over `KNOBS.wideSearches` searches. Wide waiters are
+   * slow to serve, so they share the budget `KNOBS.searchesPerCommit`. Once that is used up, the remaining wide waiters
+   * wait for the next commit.
    * @param isFull whether the commit has no room for more leases. All remaining waiters then stay woken
    */
   serve(isFull: () => boolean): void {

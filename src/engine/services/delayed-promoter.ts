@@ -34,8 +34,8 @@ async function promotePage(engine: Engine, topic: string, run: DelayedRun): Prom
   if (log === undefined) return null;
   // Sends the topic's unsent changes to the store, so that the read below sees them.
   if (state.changedTopics.has(log.topic)) engine.commits.flush();
-  // Continues at `cursor`, where the last page ended, to skip Cassandra's tombstones of the rows already moved. But if
-  // a new task is due before the cursor, starts earlier, at `wakeAt`.
+  // The read continues at `cursor`, where the last page ended. That skips the tombstones that moved rows leave on
+  // Cassandra. If a new task is due at or before the cursor, the read starts at `wakeAt` instead.
   const first = { topic, dueAt: log.wakeAt ?? 0, uid: '' };
   const from = cursor !== null && cursor.dueAt < run.nextAt ? cursor : first;
   run.nextAt = Number.POSITIVE_INFINITY;

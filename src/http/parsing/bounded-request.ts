@@ -8,7 +8,7 @@ import { lastAnswer } from '../errors/lingering-close.ts';
 
 /** A body may arrive in 4,096 pieces, plus one per 512 bytes. Usual TCP segments are larger than 512 bytes. */
 const PIECES = { free: 4_096, bytes: 512 };
-/** After this many pieces of a body, `push` joins small pieces into one Buffer, at most this many at a time. */
+/** `push` passes on a body's first 64 pieces unchanged. After that, it joins up to 64 small pieces into one Buffer. */
 const JOINED_PIECES = 64;
 
 const TOO_MANY_PIECES = lastAnswer(

@@ -5,8 +5,8 @@ import Database from 'better-sqlite3';
 const NODE_API = 10;
 
 /**
- * Refuses version 13 on a Node without Node-API 10, where opening a database would crash the process. npm installs that
- * combination on Node 22 before 22.14, and other package managers may install it on Node 20.
+ * Refuses better-sqlite3 13 if Node lacks Node-API 10, because opening a database would crash the process. This happens
+ * with npm on Node 22.0 to 22.13, and may happen with other package managers on Node 20.
  * @param driver the prototype of the driver's databases. Its method `explain` identifies version 13
  * @throws Error if the driver does not run on this version of Node
  */

@@ -78,7 +78,7 @@ export class LargeContent {
         }
         ahead.isWritten = true;
       } catch (error) {
-        // Deletes the chunks written so far at once. If the disk is full, that frees room for small tasks.
+        // Immediately deletes the chunks of the failed write. If the disk is full, that frees room for small tasks.
         this.#ahead.delete(name);
         await this.sweep();
         throw error;

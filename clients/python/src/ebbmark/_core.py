@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from ._leasing import Leasing
 
 _LAST_CALL_SECONDS = 3.0
-"""How long a client that closes tries to give back its tasks."""
+"""How long a closing client waits for its last calls, such as the releases of its tasks."""
 
 
 class Options(NamedTuple):

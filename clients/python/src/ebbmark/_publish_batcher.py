@@ -43,7 +43,7 @@ class PublishBatcher:
         self._ready: OrderedDict[str, deque[Item[wire.Enqueued]]] = OrderedDict()
         """The waiting items of topics that are in no call."""
         self._in_flight: dict[str, deque[Item[wire.Enqueued]]] = {}
-        """The waiting items of topics that are in a call."""
+        """For each topic with a call in flight, the items that wait for a later call."""
         self._calls: set[asyncio.Task[None]] = set()
         self._call_bytes = CALL_BYTES
         """The current size limit of a call. It shrinks when a proxy or the server refuses a call as too large."""

@@ -36,7 +36,7 @@ export class LaggingReplicas {
     return isApplied;
   }
 
-  /** Brings the last batch of a table to a quorum. */
+  /** Ends the lag: a quorum of replicas now has the table's last conditional batch, so every read sees its rows. */
   catchUp(table: WideTable): void {
     this.#formerRows.delete(table);
   }

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from scrapy.crawler import Crawler
 
 FINAL = (304, 404, 410)
-"""Statuses that count as a page's real answer. After others, such as 403 for a ban, it may still have content."""
+"""HTTP statuses that are final for a page. Other errors, such as a 403 for a ban, may hide a page that exists."""
 _FAILURES = ("max redirections reached", "Forbidden by robots.txt")
 
 
