@@ -45,7 +45,10 @@ import { checkCount } from './validate.ts';
 
 /** How often a server checks whether the keys have changed. */
 const REFRESH_MS = 2_000;
-/** Calls wait for a refresh if the cache is older than this. So a revocation takes effect within this time. */
+/**
+ * Calls wait for a refresh if the cache is older than this. So a revocation takes effect within this time, unless the
+ * store is unavailable (see `OUTAGE_MS`).
+ */
 const STALE_MS = 5_000;
 /** How long a call waits for a refresh before it falls back to the stale cache. */
 const STORE_TIMEOUT_MS = 2_000;

@@ -85,7 +85,7 @@ async function checkSettings<T extends 'topic' | 'prefix'>(
   audit.report('unreadable-settings', { topic: name }, 'a repair pauses it; then set its settings again', null);
   const after = { ...before, version: before.version + 1, settings: JSON.stringify(FALLBACK_SETTINGS) };
   await audit.repair({ table, before, after } as Change);
-  // The version of the row `PREFIXES_VERSION` counts all changes of prefixes, so a repair of a prefix increments it.
+  // Each change of a prefix must increment the version of the row `PREFIXES_VERSION`. A repair is such a change.
   const [count] = table === 'prefix' ? await audit.store.read('prefix', [PREFIXES_VERSION]) : [];
   if (count) await audit.repair({ table: 'prefix', before: count, after: changed(count, {}) });
 }

@@ -88,7 +88,7 @@ export class Fetcher {
   readonly #limit = new AdaptiveLimit(LEASE_TASKS);
   #isAborted = false;
   #isLeasing = false;
-  /** The latest lease call whose `waitMs` ends at a batch's deadline. `takeMany` waits for it; see `LAST_POLL_MS`. */
+  /** The latest long poll that fills a batch. `takeMany` waits for it up to `LAST_POLL_MS` past the deadline. */
   #batchPoll = Promise.resolve();
   /** Whether the last lease call returned as many tasks as it asked for, which suggests that more are ready. */
   #hasMore = false;

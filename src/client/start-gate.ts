@@ -15,8 +15,9 @@ export class StartGate {
   readonly nextTurn = eventLoopYielder();
 
   /**
-   * Like `nextTurn`, but resolves in its own `setImmediate` callback. Otherwise a handler could block the event loop
-   * before the client sees that the previous handler has finished. Releases the tasks that have waited too long.
+   * Waits for a `setImmediate` callback of its own, and then for any overdue `nextTurn`. Without that callback, the
+   * next handler could block the event loop before the client sees that the previous handler has finished.
+   * If the wait exceeds a task's `maxWaitMs`, the client releases that task.
    */
   async ownTurn(tasks: readonly Delivery[]): Promise<void> {
     const ends = tasks.map((task) => task.waitForStart());

@@ -20,8 +20,8 @@ const admitted = new Map<Delivery, number>();
 const snoozes = new Set<Promise<void>>();
 
 /**
- * Whether this process runs a suspect that may still have a head start. First removes each suspect from `admitted` that
- * has ended, or has used up the longest head start.
+ * Whether this process runs a suspect that may still have a head start. It also prunes `admitted`: it removes suspects
+ * that have ended, or were admitted at least `LAST_HEAD_START_MS` ago.
  */
 export function runsSuspect(): boolean {
   for (const [suspect, at] of admitted)

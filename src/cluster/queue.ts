@@ -1,6 +1,7 @@
 /**
  * The queue on a Cassandra keyspace that several servers share. Each topic belongs to one server, its owner. This class
- * joins the parts of one server, and answers the calls about that server. `routed-queue.ts` has the calls about topics.
+ * assembles the components of one server, and answers the calls about that server. `routed-queue.ts` has the calls
+ * about topics.
  */
 
 import { Keyring } from '../api/keys.ts';

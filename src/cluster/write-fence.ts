@@ -37,8 +37,8 @@ interface RunningWrite {
 
 export class WriteFence {
   /**
-   * Identifies this process to its peers, which store its floors (lowest accepted epochs) under this id. The id stays
-   * the same when either server rejoins under a new name, so the floors still apply.
+   * The id under which peers store this process's floors (lowest accepted epochs). It is independent of server names,
+   * which change at each rejoin. So the floors still apply after this server or a peer has rejoined.
    */
   readonly #id: string;
   #epoch = 0;

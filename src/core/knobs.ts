@@ -252,7 +252,7 @@ export const KNOBS = {
   deadlinesPerPauseMs: 2_000,
   /** Lease calls get smaller answers while more bytes of leased rows than this wait to be parsed (Q10). */
   grantedBytes: 4 * ANSWER_BYTES,
-  /** The size of each cache in `lease-grace.ts` that remembers when a worker's report failed at the store. */
+  /** The size limit of each cache in `lease-grace.ts`. They record when workers' reports failed at the store. */
   refusalBytes: 4 * MIB,
 
   // ── Queries

@@ -55,8 +55,9 @@ export interface ActiveInput<R = unknown> {
   /** Whether a redrive has asked for the input. */
   readonly isRedriven: boolean;
   /**
-   * The kind of error that the latest rejected record caused (`faultOf` in verdicts.ts). The real cause may have been
-   * an outage. So `noteProgress` moves it to `recordFaults` only after `write` has succeeded again.
+   * The kind of error for which the worker last rejected a record (`faultOf` in verdicts.ts). An outage may have caused
+   * that error. So `noteProgress` waits for a successful `write` before it moves the kind to `recordFaults`. A foreign
+   * key violation needs no such `write`.
    */
   suspectedFault: string | null;
   /**

@@ -162,7 +162,7 @@ export function settling<R>(
   }: {
     readonly name: SettleName;
     readonly topics: readonly string[];
-    /** The number of tasks. Null: a single task. */
+    /** The size of the batch. Null: the call settles one task, and is not a batch. */
     readonly count: number | null;
     readonly tasks: readonly Carried[];
   },

@@ -51,7 +51,7 @@ export class Phases {
   /** The sequence numbers of the calls that configured the topics initially. */
   setup: readonly number[] = [];
   quietFrom = Number.POSITIVE_INFINITY;
-  /** The largest difference between server clocks, up to the final reads. Drift in later phases would inflate it. */
+  /** The largest difference between server clocks. It is recorded right after the final reads, to omit later drift. */
   clockErrorMs = 0;
 
   constructor(world: World, random: Random, faults: Faults, deployment: Deployment) {
@@ -99,7 +99,8 @@ export class Phases {
       return;
     }
     while (this.#faults.late > 0) await loop.sleep(100);
-    // Waits until all slow or failing store calls have ended. A new call could share such a read, and get its error.
+    // Waits until all slow or failing store calls have ended. Otherwise a new call could share a failing read that is
+    // still in flight, and get its error.
     await loop.sleep(this.#faults.inFlightUntil - loop.now);
     await servers.untilHealthy();
     stopCalling();

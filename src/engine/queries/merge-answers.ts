@@ -74,8 +74,8 @@ export function mergeSums(answers: readonly Omit<TopTopics, 'topics'>[]): Omit<T
       ...anyOf(both, ['isLowerBound']),
     });
   }
-  // Marks a prefix's sums as a lower bound if an incomplete answer lacks the prefix, and so may have left out its
-  // topics. An answer is incomplete if it is based on a sample, or was cut off at `PREFIXES`.
+  // An answer is partial if it is based on a sample, or was cut off at `PREFIXES`. If a partial answer lacks a prefix,
+  // it may have omitted that prefix's topics. The prefix's sums are then only a lower bound.
   const partial = answers.filter((answer) => answer.isSampled || answer.prefixes.length >= PREFIXES);
   for (const [prefix, child] of prefixes)
     if (partial.some((answer) => answer.prefixes.every((one) => one.prefix !== prefix)))

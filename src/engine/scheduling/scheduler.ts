@@ -22,7 +22,7 @@ export interface Timers {
   readonly tasks: TimerQueue<string>;
   /** Delayed tasks are due. */
   readonly delayed: TimerQueue<string>;
-  /** A task that waits for its first lease may have expired. */
+  /** Starts the task expirer: the time to live of a never-leased task may be over. */
   readonly waiting: TimerQueue<string>;
   /** The log trimmer has work: it must close a trim mark, or delete tasks whose retention is over. */
   readonly trims: TimerQueue<string>;

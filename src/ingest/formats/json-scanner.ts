@@ -18,8 +18,10 @@ export class Scanner {
   #isEscaped = false;
 
   /**
-   * @param isValue whether a bracket begins a value, instead of being a token by itself
-   * @returns the index after the token, or -1 if it may go on in the next chunk
+   * Finds the end of the token that starts or continues at `from`.
+   * @param isValue true: an opening bracket starts a token that spans the whole array or object. False: the bracket
+   * alone is the token
+   * @returns the index after the token, or -1 if the token may continue in the next chunk
    */
   end(chunk: Buffer, from: number, isValue: boolean): number {
     let at = from;

@@ -43,7 +43,7 @@ interface UpdateOfColumns extends Write {
 
 /** One statement that changes one row, or several tasks. */
 export interface Update {
-  /** The table and the columns that change, with commas between them. */
+  /** The table's name and the names of the changed columns, as one comma-separated list. */
   readonly shape: string;
   /** The new values, the key, for tasks the end of the id range, and the rows' current version. */
   readonly values: readonly Value[];

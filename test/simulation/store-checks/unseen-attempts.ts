@@ -15,7 +15,7 @@ interface Lease {
   readonly owner: ServerProcess;
   /** The simulation time at which the lease became durable. */
   readonly durableAt: number;
-  /** The owner's clock minus the simulation time. For example, `row.leasedAt - epoch` is a simulation time. */
+  /** The offset of the owner's clock. Subtract it from a time in `row` to get the simulation time. */
   readonly epoch: number;
 }
 

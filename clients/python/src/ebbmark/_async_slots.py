@@ -19,7 +19,7 @@ from ._worker import GRACE_SECONDS, TICK_SECONDS, Slot, Worker, is_abandoned
 
 BatchHandler: TypeAlias = Callable[[Sequence[AsyncTask[Any]]], Awaitable[object]]
 _Cancels: TypeAlias = weakref.WeakSet[Callable[[], None]]
-"""For each running handler, a function that cancels it if its attempts or its worker have ended."""
+"""One callback for each running handler. It cancels the handler if the attempts or the worker have ended."""
 
 
 async def run_in_tasks(worker: Worker, handler: BatchHandler) -> None:

@@ -143,7 +143,7 @@ def _first_that_fits(hints: list[Any], value: Any) -> Any:
 
 
 def _closest(hints: list[Any], value: Any) -> Any:
-    """Rebuilds an object or a list as the type of a union that fits it best."""
+    """Converts a JSON object or list to the best-fitting member of a union. `hints` lists the members."""
     if len(hints) > 1:
         hints = [hint for hint in hints if _has_shape(hint, value)] or hints
         # Tries the closest type first. A wrong class may accept the JSON too, as extra fields and tags are unchecked.

@@ -123,7 +123,7 @@ class Scheduler(BaseScheduler):
         return self._deferred(self._end())
 
     async def _begin(self) -> None:
-        """Sets the hosts' limits, and prepares the feeds. So a refusal by the server fails the start of the crawler."""
+        """Sets the hosts' limits, and prepares the feeds. If the server refuses a call, the crawler fails to start."""
         settings = self.crawler.settings
         delay = settings.getfloat("DOWNLOAD_DELAY")
         most = settings.getint("CONCURRENT_REQUESTS_PER_DOMAIN")
