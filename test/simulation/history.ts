@@ -22,7 +22,10 @@ import type {
 } from '../../src/api/queue.ts';
 import type { TopicSettings } from '../../src/core/settings.ts';
 
-/** A point in time. `at` is simulation time, and `clock` is the wall clock of the called server. */
+/**
+ * A point in time. `at` is simulation time. `clock` is wall-clock time: the called server's on SQLite, and the true
+ * time on Cassandra.
+ */
 export interface Moment {
   readonly at: number;
   readonly clock: number;
@@ -111,7 +114,7 @@ export interface ClockLag {
 
 export interface History {
   readonly calls: readonly AnyCall[];
-  /** True if the run had no faults. The rules on timing and fairness apply only then. */
+  /** True if the run had no faults. The rules on prompt delivery, priority and fairness apply only then. */
   readonly calm: boolean;
   /** Whether the servers evict topics that have tasks. Absent: they do not. */
   readonly evicts?: boolean;
@@ -125,7 +128,7 @@ export interface History {
   readonly epoch: number;
   /** The sequence numbers of the calls that configured the topics initially. */
   readonly setup: readonly number[];
-  /** The number of servers that run at the same time. */
+  /** The highest number of servers that were meant to run at the same time. */
   readonly servers: number;
   /** The maximum difference between the clocks of two servers. */
   readonly clockErrorMs: number;

@@ -37,8 +37,8 @@ const WOKEN_MS = 1_500;
 /** The deadline for each call after faults have stopped, including long polls. */
 const CALL_TIMEOUT_MS = 60_000;
 /**
- * Each actor draws its API key from this list; `undefined` means no key. `limit` is so high that no key reaches its
- * lease quota, because the checkers expect no such refusal.
+ * Each producer, worker and operator draws its API key from this list; `undefined` means no key. `limit` is so high
+ * that no key reaches its lease quota, because the checkers expect no such refusal.
  */
 const API_KEYS = [undefined, undefined, ...['c', 'd'].map((id) => ({ id: id.repeat(12), share: 0.5, limit: 100_000 }))];
 
@@ -144,7 +144,7 @@ export class Phases {
     this.violations.push(...(await this.#deployment.checkEnd(servers, this.#random)));
   }
 
-  /** Reads each topic through each recovering server twice a second. Returns a function that stops the reads. */
+  /** Reads each topic through each running server twice a second. Returns a function that stops the reads. */
   #keepCalling(): () => void {
     const { servers, loop, scenario } = this.#world;
     const call = (): void => {
@@ -235,8 +235,8 @@ export class Phases {
   }
 
   /**
-   * Checks that no wake-up is lost: several workers wait, one task is enqueued for each, and each must get a task.
-   * Sometimes shards move during the wait, because another server is replaced.
+   * Checks that no wake-up is lost: up to four workers wait, one task is enqueued for each, and each must get a task.
+   * Sometimes shards move during the wait, because a server without waiting workers is replaced.
    */
   async #checkWakeUps(): Promise<void> {
     const { servers, loop, scenario } = this.#world;

@@ -138,7 +138,7 @@ export const topicsOf = ({ topics, schedule }: Scenario): readonly string[] => [
 
 /** The profiles that run only on Cassandra. */
 export const SHARED_PROFILES: readonly Profile[] = ['restarts', 'moves', 'links', 'zombies', 'days'];
-/** On Cassandra, these profiles freeze all servers for minutes or days. The profile `all` omits their faults. */
+/** On Cassandra, these profiles freeze all servers for minutes or days. The profile `all` omits such freezes. */
 const LONG_PROFILES: readonly Profile[] = ['hours', 'days'];
 
 const KEYSPACE_FAULTS: Readonly<Partial<Record<Profile, readonly KeyspaceFault[]>>> = {
@@ -169,7 +169,7 @@ const PROFILE_WEIGHTS: Readonly<Record<Profile, number>> = {
   all: 20,
   hours: 4,
   days: 4,
-  // Only `--profile schedules` selects this profile. It has a schedule and all kinds of faults.
+  // Only `--profile schedules` selects this profile. It has the faults of `all`, and always a schedule.
   schedules: 0,
 };
 
@@ -210,7 +210,8 @@ export function drawScenario(
   const isFlaky = has('unavailable') && random.chance(isShared ? 0.5 : 1);
   // On SQLite, runs with clock faults also get crashes, because a server's time can go back only at a restart.
   const hasCrashes = has('crashes') || hours || (has('clocks') && !isShared);
-  // Half of the `hours` runs on Cassandra get unknown outcomes too. Only long runs delete tasks during the faults.
+  // Half of the `hours` runs on Cassandra get unknown outcomes too, because only in long runs does a retention end
+  // during the faults.
   const hasUnknown = has('unknown') || (hours && isShared && random.chance(0.5));
   const rates: FaultRates = {
     ...NO_FAULTS,

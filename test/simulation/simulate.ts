@@ -129,12 +129,15 @@ async function run(seed: number, scenario: Scenario, random: Random, options: Si
   };
 }
 
-/** Checks the store at random intervals until a check fails. The returned array fills with the violations. */
+/**
+ * Checks the store at random intervals, until a check fails or the faults end. The returned array fills with the
+ * violations.
+ */
 function watchStore(world: World, deployment: Deployment, random: Random, over: () => boolean): readonly string[] {
   const { loop, scenario, servers } = world;
   const found: string[] = [];
   const check = async (): Promise<void> => {
-    // After faults have stopped, the final check is enough.
+    // After faults have stopped, `Phases` runs `deployment.check` once more, but not `exceededQuotas`.
     if (over() || world.quiet || found.length > 0) return;
     const at = loop.now.toFixed(0);
     const findings = [...exceededQuotas(deployment.tables, scenario), ...(await deployment.check())];

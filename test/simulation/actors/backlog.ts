@@ -13,7 +13,7 @@ const CAUGHT_UP_MS = 60_000;
 /** A schedule that never fires: it is due in July, and simulated time runs from November for a few months at most. */
 export const IDLE_SCHEDULE = { topic: BACKLOG_TOPIC, pattern: '0 0 1 7 *', payload: 'scheduled' };
 
-/** The options of each task that waits during the first freeze, by message id. */
+/** The options of the tasks that are enqueued before the first absence, by message id. `run` cancels the last two. */
 const WAITING: Readonly<Record<string, Partial<TaskInput>>> = {
   ready: {},
   'due in the first absence': { delayMs: ABSENCE_MS / 2 },
@@ -71,7 +71,10 @@ export class Backlog extends Client<World> {
     return this.#ask((queue) => queue.enqueue(BACKLOG_TOPIC, inputs));
   }
 
-  /** Freezes one server, perhaps with unwritten rows, and waits for the failover. `#stayAway` resumes it. */
+  /**
+   * Freezes one server, and waits for the failover. Its write-behind buffer may still hold rows. `#stayAway` resumes
+   * the server.
+   */
   async #freezeOne(): Promise<void> {
     this.#frozen = this.world.servers.pick(this.random)!;
     this.#frozen.process.pause();

@@ -35,7 +35,7 @@ export class Hoarder extends Client {
     if (answer.kind === 'ok' && answer.value.length > 0) await this.#forgeReport(random.pick(answer.value).leaseId);
   }
 
-  /** Reports on a leased task. The lease id has the right key and position, but another random part. */
+  /** Sends a `settle` call with a forged lease id. Only its random part differs from `realId`. */
   #forgeReport(realId: string): Promise<unknown> {
     const token = this.random.token();
     const leaseId = token + realId.slice(token.length);

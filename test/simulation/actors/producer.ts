@@ -2,7 +2,7 @@ import type { TaskInput } from '../../../src/api/queue.ts';
 import type { SentTask } from '../history.ts';
 import { Client } from './client.ts';
 
-/** The error codes after which the producer retries an idempotent enqueue. */
+/** The error codes after which `#send` retries an idempotent enqueue. `#sendMany` retries after any error. */
 const UNKNOWN_OUTCOME = new Set(['outcome-unknown', 'store-unavailable', 'shutting-down', 'not-owner']);
 
 /** Texts that encoders tend to corrupt, or that span several chunks of large content. */
@@ -31,7 +31,7 @@ export class Producer extends Client {
     }
   }
 
-  /** Enqueues one task into each of these topics with one call. Its sequence number makes each retry safe. */
+  /** Enqueues one task for each entry of `topics`, in one call. The producer's sequence number makes retries safe. */
   async #sendMany(topics: readonly string[]): Promise<void> {
     const tasks = topics.map((topic) => ({ topic, ...this.#draw(topic) }));
     const producer = { id: this.name.replace(' ', '-'), sequence: this.#sequence };

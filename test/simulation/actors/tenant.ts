@@ -18,14 +18,14 @@ const KEY = { share: 0.5, limit: 8 };
 const [HOSTILE, HONEST] = ['aaaaaaaaaaaa', 'bbbbbbbbbbbb'];
 
 /**
- * An actor whose topics take all their settings from a prefix. It runs alone, after the faults have ended, so it knows
- * the exact answer to each call. After any step, it may kill a server.
+ * An actor that configures its topics through their prefix. It runs alone, after the faults have ended, so it knows the
+ * exact answer to each call. Between some steps, it may kill a server.
  */
 export class Tenant extends Client<World> {
   readonly violations: string[] = [];
   readonly #topics = Array.from({ length: this.random.int(2, 7) }, (_, index) => `${PREFIX}${index}`);
 
-  /** Runs all checks, then shortens the retention. `checkEnd` later verifies that the settled tasks are deleted. */
+  /** Runs all checks, then shortens the retention. `Deployment.checkEnd` later verifies that the tasks are deleted. */
   async run(deployment: Deployment): Promise<void> {
     await this.#configure({ retentionMs: LONG_RETENTION_MS, maxAttempts: 1, leaseMs: 600_000, ordered: false });
     for (const topic of this.#topics)
@@ -77,7 +77,7 @@ export class Tenant extends Client<World> {
     await this.#ask((queue) => queue.settle({ ack }));
   }
 
-  /** A purge of the prefix frees the message ids of all its topics, also after a failover. */
+  /** A purge of the prefix with `forget` frees the message ids of all its topics, also after a failover. */
   async #forget(): Promise<void> {
     const tasks = this.#topics.map((topic) => ({ topic, payload: 4, messageId: 'm' }));
     for (const forget of [true, false]) {

@@ -119,7 +119,7 @@ export class Worker extends Client {
         });
         return this.#settleWithRetry(ack);
       case 'drained':
-        // The ack proves that the topic was not drained.
+        // If the ack below succeeds, the task was unsettled during this call. `drained` must then have been false.
         await this.drained(tasks[0]!.topic, 0);
         return this.#settleWithRetry(ack);
       case 'progress':

@@ -16,7 +16,10 @@ import {
 
 const UNSETTLED: ReadonlySet<TaskState> = new Set(['ready', 'delayed', 'leased']);
 
-/** No task is delivered before its delay has passed. */
+/**
+ * No task is delivered before its delay or back-off has passed. Skips tasks that may have been rescheduled or replaced,
+ * and all topics with a redrive.
+ */
 export function neverEarly(facts: Facts): readonly string[] {
   const violations: string[] = [];
   const redriven = redrivenTopics(facts);
@@ -79,7 +82,11 @@ const wasReplaced = (facts: Facts, task: TaskFacts): boolean =>
       facts.attempts.some((other) => other.topic === topic && other.messageId === messageId && replaces(other.sent)),
   );
 
-/** Each delivery raises the attempt number by one, unless the previous lease was released. */
+/**
+ * The attempt number never exceeds `maxAttempts`. Each delivery raises it by one, unless the previous lease was
+ * released or recalled (`mayBeRecalled`). With faults, it may rise by more. Topics with a redrive get only the first
+ * check.
+ */
 export function attemptsCount(facts: Facts): readonly string[] {
   const violations: string[] = [];
   const redriven = redrivenTopics(facts);
@@ -151,7 +158,8 @@ function wasLeasedAfter(facts: Facts, delivery: Delivery, call: Call<'drained'>)
   const { at, clock } = call.ended!;
   if (delivery.call.began.at > at || delivery.claimedAt > clock + facts.history.clockErrorMs) return true;
   const late = delivery.settlements.filter((one) => one.ok === true && one.call.began.at > at);
-  // A repeated ack succeeds too. So does a nack or a release of a lease that has ended, which thus proves nothing.
+  // A successful `extend` or `progress` proves that the lease was valid, and so does its first ack. A repeated ack, a
+  // nack or a release proves nothing, because it can succeed after the lease has ended.
   const mayBeAcked = delivery.settlements.some((one) => one.kind === 'ack' && one.call.began.at <= at);
   return late.some(({ kind, ending }) => !ending || (kind === 'ack' && !mayBeAcked));
 }
@@ -165,8 +173,8 @@ function listedAfter(facts: Facts, call: Call<'drained' | 'counts'>): readonly T
 }
 
 /**
- * After the final drain, a topic counts exactly its listed dead letters, and at most its listed unsettled tasks.
- * loss.ts reports the unsettled tasks.
+ * After the final drain, a topic's counts must match its listing: as many dead letters, and no more unsettled tasks. An
+ * unsettled task in the listing is a violation too, but loss.ts reports it.
  */
 export function finalCounts(facts: Facts): readonly string[] {
   return facts.calls('counts').flatMap((call) => {

@@ -1,4 +1,7 @@
-/** Q6: a topic has at most one task per message id. The id is free again one dedup window after the task settles. */
+/**
+ * Q6: a topic has at most one task per message id. The id is free again one dedup window after the task settles.
+ * `again` skips that window, and `debounce` allows a second task while the first runs.
+ */
 import type { Call } from '../history.ts';
 import {
   type EnqueueAttempt,
@@ -73,7 +76,7 @@ function bothRunning(facts: Facts, first: TaskFacts, second: TaskFacts): readonl
   return during === undefined ? [] : [`Q6: ${name(during.call)} got ${second.id} while ${first.id} was running`];
 }
 
-/** The time from which the task certainly existed: its first acknowledgement or delivery. */
+/** The time from which the task certainly existed: the first answer that accepted or delivered it. */
 function aliveFrom(task: TaskFacts): number | null {
   const times = task.deliveries.map(({ call }) => call.ended!.at);
   const accepted = acceptedBy(task);
@@ -121,8 +124,8 @@ function firstCauseAt(facts: Facts, task: TaskFacts): number {
     for (const call of facts.calls('lease'))
       if (call.answer?.kind !== 'ok' || mayBeIncomplete(call)) times.push(call.began.at);
   }
-  // Adds the expiry of the last lease, if that expiry made the task a dead letter. The loop above misses a lease that
-  // was lost between two servers.
+  // Adds the expiry of the last lease, if that expiry made the task a dead letter. The loop above misses a lease whose
+  // answer was lost between two servers, because the worker's call can still succeed.
   const lastAttempt = task.seen.find(({ info }) => info?.state === 'dead')?.info?.attempts.at(-1);
   if (!facts.history.calm && facts.history.servers > 1 && lastAttempt?.outcome === 'lapsed')
     times.push(lastAttempt.endedAt! - facts.history.epoch - facts.history.clockErrorMs);

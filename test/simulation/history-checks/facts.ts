@@ -9,7 +9,10 @@ export const SETTLE_KINDS = ['ack', 'nack', 'extend', 'progress', 'release'] as 
 export type SettleKind = (typeof SETTLE_KINDS)[number];
 const ENDING: ReadonlySet<SettleKind> = new Set(['ack', 'nack', 'release']);
 
-/** One task of one enqueue call. A retry is a separate attempt. */
+/**
+ * One task of one enqueue call. A retry is a separate attempt, except that `perTopicCalls` merges the retries of
+ * `enqueueMany`.
+ */
 export interface EnqueueAttempt {
   readonly call: Call<'enqueue'>;
   readonly sent: SentTask;
@@ -62,7 +65,7 @@ export interface TaskFacts {
   readonly deliveries: Delivery[];
   readonly cancels: Call<'cancel'>[];
   readonly reschedules: Call<'reschedule'>[];
-  /** The reads of this task after faults stopped. `info` is null if the task was not found. */
+  /** The reads of this task since the final drain began. `info` is null if a lookup by id was refused. */
   readonly seen: { readonly call: AnyCall; readonly info: TaskInfo | null }[];
 }
 
@@ -195,7 +198,10 @@ export class Facts {
     }
   }
 
-  /** Whether a server may have retried this call after the retention, when the settled row is already deleted. */
+  /**
+   * Whether a server may have forwarded this call again after the task's retention. The owner may refuse that retry,
+   * although the first try may have succeeded.
+   */
   #isLateRepetition(call: Call<'settle'>, topic: string): boolean {
     return mayBeRepeated(this, call) && call.ended!.at - call.began.at >= this.settings(topic).retentionMs;
   }
@@ -239,13 +245,13 @@ export const wasAborted = (facts: Facts, id: string): boolean =>
   facts.calls('endAttempt').some(({ args }) => args.id === id);
 
 /**
- * True if the server may have ended the lease early. An operator can do that with `endAttempt`. An ordered topic does
- * it when an earlier task of the same lease call returns to the queue.
+ * True if the server may have recalled the lease, that is, ended it early. An operator can do that with `endAttempt`.
+ * An ordered topic does it when an earlier task of the same lease call returns to the queue.
  */
 export const mayBeRecalled = (facts: Facts, { topic, call, task }: Delivery): boolean =>
   (facts.settings(topic).ordered && (call.args.maxPerTopic ?? 1) > 1) || wasAborted(facts, task.id);
 
-/** Whether a task had a lease during this call that never reached a worker. */
+/** Whether the task was leased during this call, under a lease that no worker received. */
 export const wasLeasedUnseen = (
   { history }: Facts,
   id: string,

@@ -42,7 +42,7 @@ export function highestFirst(facts: Facts): readonly string[] {
   return violations;
 }
 
-/** Q8: a topic with a ready task is skipped for at most one round of the other topics. */
+/** Q8: a topic with a ready task is skipped for at most one round of the other topics per server (`maxSkips`). */
 export function noStarvation(facts: Facts): readonly string[] {
   if (!facts.history.calm) return [];
   // In one round over all topics, each topic gets as many turns as its weight.

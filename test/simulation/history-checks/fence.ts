@@ -40,7 +40,10 @@ function mayBeOver(facts: Facts, earlier: Delivery, later: Delivery): boolean {
   );
 }
 
-/** The server must refuse a stale lease: its task was leased again, settled or cancelled. */
+/**
+ * The server must refuse a stale lease: its task was leased again, settled or cancelled. Only the retry of an earlier
+ * ack, nack or release may still succeed.
+ */
 export function fenced(facts: Facts): readonly string[] {
   const violations: string[] = [];
   for (const task of facts.tasks.values()) {
@@ -80,7 +83,7 @@ export function lostForGood(facts: Facts): readonly string[] {
   });
 }
 
-/** The server must refuse each report with a lease id that no lease call has returned. */
+/** The server must refuse each item of a `settle` call whose lease id no lease call has returned. */
 export function forgedIsRefused(facts: Facts): readonly string[] {
   return facts.calls('settle').flatMap((call) => {
     if (call.answer?.kind !== 'ok') return [];

@@ -1,4 +1,7 @@
-/** Q9: the limits of a topic hold over all servers, also across a failover. */
+/**
+ * Q9: the limits of a topic hold over all servers, also across a failover. If clocks may differ, the checks of
+ * intervals, rates and cooldowns compare only calls to the same server.
+ */
 import type { Limit } from '../../../src/core/allowance.ts';
 import type { TopicSettings } from '../../../src/core/settings.ts';
 import type { AnyCall } from '../history.ts';
@@ -41,7 +44,7 @@ function valuesOf<K extends keyof TopicSettings>(
   return values;
 }
 
-/** The maximum delay until a `configure` call without an answer takes effect. */
+/** The maximum delay until a `configure` call takes effect, if it failed or got no answer. */
 const SET_LATE_MS = 30_000;
 
 /**
@@ -101,8 +104,8 @@ const isEverSet = (facts: Facts, topic: string, key: Limit): boolean =>
 const MAX_DRIFT = 0.01;
 
 /**
- * Returns an upper bound on the monotonic time between an earlier event and a delivery. Null if the two happened on
- * servers with different clocks.
+ * Returns an upper bound on the monotonic time between an earlier event and a delivery. Null if clocks may differ, and
+ * the two calls went to different servers.
  * @param since the call of the earlier event
  * @param at the time of the earlier event, by its server's clock
  */
@@ -241,7 +244,7 @@ function pauses(facts: Facts, topic: string, deliveries: readonly Delivery[]): r
   );
 }
 
-/** Reports tasks that were leased before `blockedUntil`. A topic without a value of its own has that of its prefix. */
+/** Reports tasks that were leased before `blockedUntil`. A topic that sets none inherits its prefix's value. */
 function blocks(facts: Facts, topic: string, deliveries: readonly Delivery[]): readonly string[] {
   return deliveries.flatMap(({ call, claimedAt }) => {
     const values = (prefix?: string) => valuesOf(facts, topic, 'blockedUntil', call.began.at, call.ended!.at, prefix);

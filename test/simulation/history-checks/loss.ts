@@ -1,4 +1,4 @@
-/** Q1: each acknowledged task is delivered until it is settled, and each delivered task was enqueued. */
+/** Q1: after a confirmed enqueue, a task is delivered until it is settled. Each delivered task was enqueued. */
 import { isDeepStrictEqual } from 'node:util';
 import type { TaskInfo } from '../../../src/api/queue.ts';
 import type { AnyCall } from '../history.ts';
@@ -89,7 +89,7 @@ function mayHave(facts: Facts, attempt: EnqueueAttempt, id: string): boolean {
   }
 }
 
-/** Each acknowledged task ends in a settled state that the history explains. */
+/** Each task that was delivered, or whose enqueue was confirmed, ends in a settled state that the history explains. */
 export function nothingLost(facts: Facts): readonly string[] {
   const violations: string[] = [];
   // Uses the highest clock reading so far. A server may have deleted tasks before a restart set its clock back.
@@ -100,10 +100,10 @@ export function nothingLost(facts: Facts): readonly string[] {
     highestClocks.set(n, highest);
   }
   for (const task of facts.tasks.values()) {
-    // A deduplicated enqueue is an acknowledgement too.
+    // A deduplicated enqueue confirms the task too.
     const accepted = task.attempts.find(({ outcome }) => outcome === 'accepted' || outcome === 'known');
     if (accepted === undefined && task.deliveries.length === 0) continue;
-    // Q1 covers an unacknowledged task only after its first delivery.
+    // Without a confirmed enqueue, Q1 covers a task only after its first delivery.
     const delivered = Math.min(...task.deliveries.map(({ call }) => call.ended!.at));
     for (const { call, info } of task.seen) {
       if (accepted === undefined && call.began.at < delivered) continue;
@@ -129,7 +129,10 @@ export function nothingLost(facts: Facts): readonly string[] {
   return violations;
 }
 
-/** A task may be missing only if it was cancelled, purged or expired, or if its retention after an ack has passed. */
+/**
+ * A task may be missing only if its time to live, or its retention after an ack, may have passed. Any earlier cancel of
+ * the task or purge of its topic excuses it too, even if that call failed.
+ */
 function unexplainedAbsence(facts: Facts, task: TaskFacts, clock: number): string | null {
   if (task.seen.some(({ info }) => info?.state === 'dead'))
     return 'it is listed as a dead letter, but not found by its id';

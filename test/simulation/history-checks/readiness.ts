@@ -7,7 +7,7 @@ export interface ReadyInterval {
   readonly task: TaskFacts;
   readonly priority: number;
   readonly from: number;
-  /** The time of the next delivery, or infinity. */
+  /** The earliest time at which the server may have chosen the task for its next delivery. Infinity if none follows. */
   readonly to: number;
   readonly why: string;
 }
@@ -15,7 +15,10 @@ export interface ReadyInterval {
 const CHOSEN_BEFORE_MS = 250;
 const STALLED_BACK_MS = 2_000;
 
-/** Returns the topics that are not ordered, and never had a change of settings, a purge or a redrive. */
+/**
+ * Returns the topics that are not ordered, and had no `configure`, purge or redrive after the setup. A `configure` call
+ * that only unpauses does not count.
+ */
 export function steadyTopics(facts: Facts): ReadonlySet<string> {
   const steady = new Set<string>();
   // In an ordered topic, a ready task may have to wait for an earlier task.

@@ -27,7 +27,10 @@ import { isLive } from './rows.ts';
  * task and delete it. That looks like the deletion of a live task, so `follow` tolerates it shortly after a stall.
  */
 const RETENTION_MS = 300_000;
-/** The gap in a journal that counts as a stall. It is the shortest suspension, because several in a row add up. */
+/**
+ * A gap longer than this between two writes of a journal is a stall. The value is the length of the shortest
+ * suspension, because several suspensions in a row can add up to `RETENTION_MS`.
+ */
 const STALL_MS = 100_000;
 const ALL = Number.POSITIVE_INFINITY;
 

@@ -15,7 +15,7 @@ interface Lease {
   readonly owner: ServerProcess;
   /** The simulation time at which the lease became durable. */
   readonly durableAt: number;
-  /** The offset of the owner's clock. Subtract it from a time in `row` to get the simulation time. */
+  /** The owner's clock at simulation time 0. Subtract it from a time in `row` to get the simulation time. */
   readonly epoch: number;
 }
 

@@ -36,7 +36,7 @@ export const CASSANDRA_LIMITS = {
   pageRows: 500,
 };
 
-/** The largest value of a key column. */
+/** The maximum size of a key column's value. */
 const KEY_BYTES = 65_535;
 /** The latest expiry that Cassandra stores in its default format, in seconds since 1970. */
 const LAST_EXPIRY_S = 2 ** 31 - 2;

@@ -21,7 +21,7 @@ export interface StoredRow {
   readonly cells: Map<string, Cell>;
 }
 
-/** Shadows all earlier cells of the rows whose keys begin with `prefix`, and lie in `range`. */
+/** Shadows the rows whose keys begin with `prefix` and lie in `range`, except for cells with a later timestamp. */
 export interface Tombstone extends Pick<Cell, 'time' | 'writtenAt'> {
   readonly prefix: Key;
   readonly range: Delete['range'];

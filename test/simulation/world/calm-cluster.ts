@@ -9,7 +9,10 @@ import { Servers } from './servers.ts';
 const SEED = 1;
 const MAX_STEPS = 5_000_000;
 
-/** Starts the servers, and runs the simulation until `measure` has ended. @throws the first violation */
+/**
+ * Starts the servers, and runs the simulation until `measure` has ended.
+ * @throws the first violation that `Servers` or the commit checker has found, or the first warning of the database
+ */
 export async function inCalmCluster<T>(
   fixed: Partial<Scenario>,
   measure: (loop: EventLoop, servers: Servers, deployment: KeyspaceDeployment) => Promise<T>,

@@ -5,7 +5,7 @@ const PERIOD_MS = 100;
 
 /**
  * Records the lag of clocks: how far a reading is behind the highest earlier reading of any clock. Only a lag can make
- * an event seem early. So the checkers tolerate the lag that a run had at that time, and no more.
+ * an event seem early. So `clockErrorIn` tolerates only the lag that was recorded during the calls in question.
  */
 export class ClockLags {
   readonly periods: { -readonly [K in keyof ClockLag]: ClockLag[K] }[] = [];

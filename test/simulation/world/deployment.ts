@@ -59,7 +59,7 @@ export const drawBudgets = (random: Random, { store, timeScale, topicBytes, budg
   ...budgets,
 });
 
-/** Lists the tasks and topics that remain in the servers' memory or in the tables. */
+/** Reports leftovers: tasks, active topics or waiting calls in a server, topic memory over budget, and task rows. */
 export function leftovers(queues: readonly Queue[], tables: MemoryTables): readonly string[] {
   const counts = queues.flatMap((queue) => {
     const { activeTopics, ready, delayed, leased, dead, waiting, topicMemory } = queue.status();

@@ -51,7 +51,7 @@ export class ServerProcess {
   calls = 0;
   /** The number of timers that the production code has set, and that have neither fired nor been cancelled. */
   timers = 0;
-  /** The probability that `Environment.yieldToEventLoop` begins a wait for the next turn. */
+  /** The probability that `Environment.yieldToEventLoop` makes its caller wait for the next turn of the event loop. */
   yields: number;
   /** The turn for which all callers of `yieldToEventLoop` wait. Null: no caller waits. */
   #turn: Promise<void> | null = null;

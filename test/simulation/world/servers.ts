@@ -33,7 +33,7 @@ export type ServerQueue = Queue & { readonly keys: Keyring };
 export interface ServerCode {
   /** Starts the queue in a process. */
   boot(process: ServerProcess, log: QueueLogger): Promise<ServerQueue>;
-  /** The time that a server should report, in milliseconds since 1970. */
+  /** The value of `Moment.clock` for a call to this server, in milliseconds since 1970. */
   clockOf(process: ServerProcess): number;
 }
 
@@ -151,7 +151,7 @@ export class Servers {
     process.exit(hasStopped ? 'stop' : 'kill');
   }
 
-  /** Stops all servers gracefully, and checks that each process could exit. */
+  /** Stops all servers gracefully. Checks that each stops in time, and leaves no timer that would keep it alive. */
   async stopAll(): Promise<void> {
     const stopping = this.running.map(async ({ process, queue }) => {
       this.#retire(process);

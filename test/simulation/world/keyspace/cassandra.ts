@@ -34,7 +34,10 @@ export class SimulatedCassandra {
   /** Listeners that run just before a server sends a request. `proposal` has the mutations of a conditional write. */
   readonly beforeRequest = new Set<(sender: ServerProcess, proposal?: readonly ConditionalMutation[]) => void>();
   readonly #onApplied: Options['onApplied'];
-  /** Conditional writes that Paxos has accepted but not committed. The next serial request finishes them. */
+  /**
+   * Conditional writes that Paxos has accepted but not committed. The next serial read or conditional write on the same
+   * table finishes them.
+   */
   readonly #proposals = new Map<() => void, WideTable>();
 
   constructor(loop: EventLoop, faults: Faults, { limits, hasClockFaults, onApplied }: Options) {

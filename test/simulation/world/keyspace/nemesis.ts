@@ -15,13 +15,13 @@ import type { LinkFault, Network } from './network.ts';
 const LENGTHS_MS = [300, 3_000, 3_000, 10_000, 10_000, 45_000];
 /** A server must notice a cut link within this time. docs/cassandra.md says «about ten seconds». */
 const NOTICED_MS = 12_000;
-/** Within this time after a network cut, the cut-off servers must have given their shards to the others. */
+/** Within this time after a network cut, cut-off servers give their shards away, so at least one server is ready. */
 const WITHDRAWN_MS = 35_000;
 const MAX_SERVERS = 5;
 
 export class Nemesis {
   readonly violations: string[] = [];
-  /** The size of each clock jump that hit all database nodes at once. */
+  /** The signed size of each clock jump that hit all database nodes at once. The initial 0 stands for the true time. */
   readonly commonJumpsMs = [0];
   readonly #context: DeploymentContext;
   readonly #cassandra: SimulatedCassandra;
@@ -149,8 +149,8 @@ export class Nemesis {
   }
 
   /**
-   * Freezes a server for a day while it commits new tasks. Meanwhile the message ids of its calls expire, and the other
-   * servers may delete its journal.
+   * Freezes a server while it commits new tasks. After the failover, freezes the others too, for a day. They resume
+   * first, and may delete the first server's journal. By then, the message ids of its calls may have expired.
    */
   async #freezeForADay({ servers, random }: Injection): Promise<void> {
     const { loop } = this.#context;

@@ -131,7 +131,8 @@ export class SingleServerDeployment implements Deployment {
     const { rates } = this.#faults;
     const isRestarting = random.chance(0.3);
     for (let round = 0; round < 6; round++) {
-      // Old tasks must be deleted despite store errors in the first two rounds, and a kill per round in some runs.
+      // Old tasks must be deleted despite faults. The first two rounds have store errors, and some runs kill the server
+      // in each round.
       this.#faults.rates = round < 2 ? { ...rates, unavailable: 0.05 } : rates;
       if (isRestarting) servers.pick(random)?.process.exit('kill');
       await this.#loop.sleep(RETENTION_MS * 0.625);

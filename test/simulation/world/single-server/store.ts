@@ -240,7 +240,8 @@ export class SimulatedStore implements Store {
       this.#inFlight.push(commit);
       let requestMs = faults.delay();
       if (fault === 'crash-after') faults.crash(process, faults.random.between(0, requestMs * 2));
-      // A real driver retries until it knows the outcome, so an unknown outcome only delays the answer.
+      // A real driver retries until it knows the outcome. So these two faults only delay the commit, and
+      // `unknown-before` becomes a refusal.
       if (fault === 'unknown-after' || fault === 'unknown-later') {
         faults.count('unknown');
         requestMs += Math.min(MAX_UNKNOWN_MS, faults.random.exponential(faults.rates.laterMs));
