@@ -51,7 +51,7 @@ export function abortedBy(...signals: readonly (AbortSignal | undefined)[]): {
 }
 
 /**
- * Runs a wait for a condition, and aborts it at its time-out, even if the server does not answer.
+ * Runs `wait`, and aborts it after `timeoutMs` (at least `ANSWER_MS`), even if the server does not answer.
  * @returns false if the time-out or the signal ends the wait
  */
 export async function trueWithin(

@@ -1,7 +1,7 @@
 /** The errors for an attempt that has ended early. */
 import type { EndCause } from '../core/attempt-history.ts';
 
-/** The reason of a task's aborted `signal`. */
+/** The reason of a task's aborted `signal`. After `close()`, the reason is a `ClientClosedError` instead. */
 export class AttemptEndedError extends Error {
   override readonly name = 'AttemptEndedError';
   /**

@@ -69,15 +69,16 @@ export interface ClientOptions<T = AnyTopics> {
    */
   readonly tls?: TlsSource | undefined;
   /**
-   * Receives each background failure, including each error that a handler throws. The client recovers by itself, so
-   * logging the error is enough. Default: a process warning, at most once a minute for each distinct error.
+   * Receives each background failure, including each error that a handler throws before its signal is aborted. Logging
+   * the error is enough: the client recovers by itself, or else a call such as `run` or `drain` rejects too. Default: a
+   * process warning, at most once a minute for each distinct error.
    */
   readonly onError?: ((error: unknown, context: ErrorContext) => void) | undefined;
 }
 
 const DEFAULT_URL = 'http://127.0.0.1:8080';
 const RESULT_WAIT_MS = 20_000;
-/** The most connections for calls that wait, such as `result()`. A server has 1,024 for all clients. */
+/** The most connections for calls that wait, such as `result()`. By default, a server has 1,024 for all clients. */
 const RESULT_CONNECTIONS = 16;
 const OPTIONS: ReadonlySet<string> = new Set<keyof ClientOptions>([
   'topics',

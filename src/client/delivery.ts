@@ -46,7 +46,7 @@ export interface DeliveryHost {
   /** The subscriber's time-out for an attempt. */
   readonly maxRunMs: number | null;
   report(error: unknown, during: ErrorContext['during'], delivery: Delivery): void;
-  /** Called once, when the task is settled or its lease is lost. @param error set if the settlement failed */
+  /** Called once, when the task is settled or abandoned, or its lease is lost. @param error of a failed settlement */
   ended(delivery: Delivery, error?: unknown): void;
 }
 
@@ -76,7 +76,7 @@ export class Delivery implements Task, LeaseListener {
   onRefused: ((error: QueueError) => void) | null = null;
   /**
    * The last settlement that the queue has refused. If the handler then returns, the runner fails the task instead of
-   * completing it. Only a returned result replaces a refused ack.
+   * completing it. The exception: after a refused ack, the handler may return a new result.
    */
   refused: { readonly name: SettleName; readonly error: QueueError } | null = null;
   /** When user code got the task, by `performance.now()`. Null: not yet. */
@@ -152,7 +152,7 @@ export class Delivery implements Task, LeaseListener {
     return this.#hasEnded;
   }
 
-  /** Whether a save of progress has found the lease gone. The signal aborts later, when the watcher knows the cause. */
+  /** Whether `saveProgress` has found the lease gone. The signal aborts later, when `LeaseWatcher` knows the cause. */
   get hasLostLease(): boolean {
     return this.#hasLostLease;
   }
@@ -178,7 +178,8 @@ export class Delivery implements Task, LeaseListener {
 
   /**
    * Lets the standby release a task with a time-out, if other handlers block the event loop before its handler begins.
-   * @returns a function that ends the wait. The standby hears of that in a microtask, so `await` before user code runs
+   * @returns a function that withdraws that release, or releases the task now if it has waited over `maxWaitMs`. The
+   *   standby gets the withdrawal in a microtask, so the caller must `await` before it runs user code
    */
   waitForStart(): () => void {
     if (this.maxRunMs === null || !this.isOpen) return () => {};
@@ -254,7 +255,10 @@ export class Delivery implements Task, LeaseListener {
     if (!this.#isSettled && !this.#hasEnded) await this.#inBackground(this.snooze(delayMs));
   }
 
-  /** Releases a new task that a blocked event loop may have delayed by `ms`. Reports that it may lose an attempt. */
+  /**
+   * Releases a new task that a blocked event loop may have delayed by `ms`. Reports that the task may lose an attempt,
+   * unless it has a time-out longer than `ms`.
+   */
   giveBackUnread(ms: number): void {
     void this.giveBack();
     if (ms < (this.maxRunMs ?? 0)) return;

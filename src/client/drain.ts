@@ -31,7 +31,7 @@ export interface DrainPart {
   readonly runsHandlers: boolean;
   /** The number of operations in flight, such as calls, tasks and handlers. 0 once the part is closed. */
   work(): number;
-  /** Resolves when `work` is 0. */
+  /** Resolves when `work` next falls to 0. Call it only while `work` is above 0, or it may never resolve. */
   idle(): Promise<void>;
   /** Refuses new work, and releases work that has not begun. It can be called again. */
   windDown(): void;

@@ -96,7 +96,7 @@ export abstract class Drainable implements TwoPhase {
 
   drain(options: DrainOptions = {}): Promise<void> {
     this.followParent();
-    // If the client's drain has closed this object, its outcome counts. So shutdown hooks can run in any order.
+    // If the client is closed, returns the outcome of the client's drain. So shutdown hooks can run in any order.
     if (this.#parent.phase() === 'closed' && !this.#drain.hasStarted) return this.#parent.drain(options);
     return this.#drain.start(options);
   }
@@ -142,7 +142,10 @@ export abstract class Drainable implements TwoPhase {
     return this.#phase === 'winding-down';
   }
 
-  /** Refuses new work once draining has begun. @throws ClientDrainingError, ClientClosedError */
+  /**
+   * Refuses new work once draining has begun, except publishes that may come from a task (`#mayComeFromTask`).
+   * @throws ClientDrainingError, ClientClosedError
+   */
   protected checkOpen(): void {
     if (this.isClosed) throw new ClientClosedError();
     if (this.draining && (this.part.runsHandlers || !this.#mayComeFromTask())) throw new ClientDrainingError();

@@ -15,7 +15,7 @@ export class ClientDrainingError extends Error {
   }
 }
 
-/** The client was closed, before this call or during it. */
+/** The client, publisher or subscriber is closed. A `result()` that outlasts a drain's deadline also throws this. */
 export class ClientClosedError extends Error {
   override readonly name = 'ClientClosedError';
   constructor() {
@@ -35,7 +35,7 @@ export class DrainTimeoutError extends Error {
   }
 }
 
-/** The client got no answer from a server. */
+/** The client got no answer, or an answer that does not come from an Ebbmark server, such as a proxy's 502. */
 export class ConnectionError extends Error {
   override readonly name = 'ConnectionError';
   readonly url: string;

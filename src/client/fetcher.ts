@@ -149,7 +149,8 @@ export class Fetcher {
   }
 
   /**
-   * Takes up to `size` tasks. It waits for the first one without a limit, and then `waitMs` for the others.
+   * Takes up to `size` tasks. It waits for the first one without a limit, and then `waitMs` for the others. A lease
+   * call in flight can extend that wait (`LAST_POLL_MS`), and a task's time-out can shorten it (`BATCH_WAIT_SHARE`).
    * @returns no tasks once the fetcher has stopped
    */
   async takeMany(size: number, waitMs: number): Promise<readonly Delivery[]> {

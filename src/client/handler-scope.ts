@@ -40,7 +40,7 @@ export function handlerEnded(): void {
   idleTimer.refresh();
 }
 
-/** Returns the scope of the handler that the caller belongs to. Null: there is none, or it has returned. */
+/** Returns the scope of the calling handler. Null: there is no such handler, or it has returned or is hung. */
 export function runningHandler(): HandlerScope | null {
   const scope = scopes.getStore();
   return scope !== undefined && scope.work() > 0 ? scope : null;

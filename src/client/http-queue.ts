@@ -160,8 +160,8 @@ export class HttpQueue extends classWith<Methods, Derived>(DERIVED) implements Q
   }
 
   /**
-   * Keeps a connection open to show that the worker is alive. The server ends the worker's leases once it has been
-   * disconnected for `returnAfterMs`.
+   * Keeps a connection open to show that the worker is alive. If the worker stays disconnected for `returnAfterMs`,
+   * the server ends the worker's leases.
    * @throws the signal's reason
    */
   async presence(worker: string, returnAfterMs: number, signal: AbortSignal): Promise<void> {

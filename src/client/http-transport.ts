@@ -47,8 +47,9 @@ type SecureOptions = Pick<ConnectionOptions, 'secureContext'>;
 /** After a half-close, the server has this long to respond or to close the socket. */
 const HALF_CLOSE_MS = 5_000;
 /**
- * Behind a proxy, the client cancels a long poll no sooner than this after sending it. Cancelling half-closes the
- * socket, which can make the proxy drop an answer with leased tasks. The delay lets an immediate answer arrive first.
+ * If the server may be behind a proxy (`#mayBeProxied`), the client cancels a long poll no sooner than this after
+ * sending it. Cancelling half-closes the socket, which can make a proxy drop an answer with leased tasks. The delay
+ * lets an immediate answer arrive first.
  */
 const PROXIED_POLL_MS = 1_000;
 

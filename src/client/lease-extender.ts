@@ -3,7 +3,8 @@
  *
  * The clocks of the worker and the queue may differ, so the worker times each lease on its own monotonic clock. It
  * counts a new lease from its arrival, so it may see the end slightly too late. That is safe: the queue rejects
- * settlements after the true end. While handlers block the event loop, a standby extends the leases (`standby.ts`).
+ * settlements after the true end. While handlers block the event loop, a standby extends the leases (`standby.ts`). A
+ * lease's *cover* is the period in which the standby does so.
  */
 import type { LeasedTask, SettleItem, SettleRequest } from '../api/queue.ts';
 import type { EndCause } from '../core/attempt-history.ts';
@@ -177,8 +178,9 @@ export class ActiveLease {
   }
 
   /**
-   * Hands the standby a copy of the settlement, if the task has a time-out or has run for long. Otherwise finished work
-   * would run again when the next handler blocks the event loop beyond that time-out, or beyond the task's cover.
+   * Hands the standby a copy of the settlement, if the task has a time-out or is older than a tenth of `leaseMs`.
+   * Without the copy, finished work would run again if the next handler blocked the event loop beyond that time-out, or
+   * beyond the task's cover.
    * @param undoMs the standby holds the copy for at least this long, so that `cover()` can withdraw it
    */
   backUp(settlement: SettleRequest, undoMs = 0): void {

@@ -3,9 +3,9 @@ import { ANSWER_MS, abortedBy, LONGEST_TIMER_MS } from './abort.ts';
 import type { Connection } from './connection.ts';
 import { ConnectionError, isTransient } from './errors.ts';
 
-/** About the longest delay of a result, while at most 80 calls wait for four connections. */
+/** The longest short poll. While at most 80 calls share four connections, each call gets a turn about this often. */
 const LONGEST_SHORT_MS = 250;
-/** Limits each connection to about 80 polls a second, unless their tasks finish. */
+/** The shortest short poll. It limits a connection to about 80 polls a second, unless polls return early. */
 const SHORTEST_MS = 12;
 
 /**
@@ -20,7 +20,7 @@ const SHORTEST_MS = 12;
 export class LongPollPool {
   /** The error of the latest poll that ran out of retries. */
   outage: unknown = null;
-  /** When the line of first polls last moved because of an answer, by `performance.now()`. */
+  /** When a poll in `#firstPolls` last got its answer, by `performance.now()`. */
   firstAnsweredAt = Number.NEGATIVE_INFINITY;
   readonly #longMs: number;
   readonly #long: Semaphore;
@@ -80,16 +80,18 @@ export interface Wait<T> {
   readonly forMs: number;
   /** Each of these ends the wait. */
   readonly signals: readonly (AbortSignal | undefined)[];
-  /** Gives the outcome if `forMs` is over, and the server does not answer. Absent: the wait needs an answer. */
+  /** Gives the outcome if `forMs` is over, and the server does not answer. Absent: only an answer or an error does. */
   readonly unanswered?: () => T;
 }
 
 const UNANSWERED = Symbol('unanswered');
 
 /**
- * Polls until an answer ends the wait, or for `forMs`. If the wait has no connection by then, its task may have ended
- * long ago. So it asks once more in the line of first polls, and stays there for as long as that line moves.
- * @returns the last answer
+ * Polls until an answer ends the wait, or for `forMs`.
+ *
+ * A wait with `unanswered` may still be queued for a connection by then, although its task has ended long ago. So it
+ * makes one more poll, as a first poll (see `LongPollPool`). It stays queued while other first polls get answers.
+ * @returns the last answer, or the result of `unanswered`
  * @throws the reason of an aborted signal
  */
 export async function pollUntil<T>(context: Context, wait: Wait<T>): Promise<T> {

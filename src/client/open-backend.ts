@@ -21,7 +21,7 @@ export interface BackendOptions {
 
 export interface OpenBackend {
   readonly backend: Backend;
-  /** Closes the connections to the server. Null for an embedded queue, which the caller stops itself. */
+  /** Closes the connections that `openBackend` has opened, if any. Null for an embedded queue. */
   readonly close: (() => void) | null;
 }
 

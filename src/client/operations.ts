@@ -1,7 +1,7 @@
 /**
  * Gives the client a method for each operation in `api/operations`, except the operations of publishers and
- * subscribers. Each method has the same name and arguments as on the embedded queue, and retries while no server
- * answers.
+ * subscribers. Each method has the same name and arguments as on the embedded queue, and retries transient errors
+ * for `retryMs`. A write that is not `repeatable` is not retried if it may have succeeded.
  */
 import {
   type Args,
@@ -97,7 +97,7 @@ export class Operations {
 
   call(name: ClientOperation, args: readonly unknown[]): Promise<unknown> {
     const { writes, params = [] } = OPERATIONS[name];
-    // The caller's signal also ends the retries, and the wait for a connection. An embedded read needs neither.
+    // The caller's signal also ends the retries and the wait for a connection, except for reads of an embedded queue.
     const { signal } = (args[params.length] ?? {}) as { readonly signal?: unknown };
     const endsEarly = signal instanceof AbortSignal && (writes || this.#isRemote);
     if (!writes && !endsEarly) return this.#call(name, args, this.#closing);

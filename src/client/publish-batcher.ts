@@ -5,8 +5,8 @@
  * - **Exactly once.** Each call in flight has its own *producer*: an id and a sequence number, by which the queue
  *   recognizes a retry. So a retry stores nothing twice.
  * - **Pipelining.** The batcher sends the next call before it resolves publishes, so the server is busy meanwhile.
- * - **Splitting.** If a proxy or the server refuses a whole call for its size or for one task, the batcher sends the
- *   halves.
+ * - **Splitting.** If a proxy or the server refuses a whole call as too large or invalid, the batcher sends each half
+ *   separately. So one bad task does not fail the others.
  */
 import { randomUUID } from 'node:crypto';
 import { type Context, context, ROOT_CONTEXT } from '@opentelemetry/api';

@@ -55,6 +55,7 @@ export interface TaskHandle<R = ResultOf<AnyTopics, string>, N extends string = 
    * @throws ResultTimeoutError after `timeoutMs`
    * @throws ConnectionError if no server can be reached for `retryMs` (see `ClientOptions`)
    * @throws QueueError `task-not-found` if the task was deleted after its retention
+   * @throws ClientClosedError if the publisher closes, or a drain reaches its deadline
    */
   result(options?: ResultOptions): Promise<R>;
 }

@@ -3,7 +3,7 @@ import { BATCH_BYTES, BATCH_ENTRIES } from '../core/bounds.ts';
 import { callIn } from '../telemetry/spans.ts';
 import { isBatchWide, isRefusal } from './errors.ts';
 
-/** The longest time that an item waits for a batch to fill while another call is in flight. */
+/** How long an item waits for a batch to fill while other calls, but fewer than `CALLS`, are in flight. */
 const LINGER_MS = 3;
 
 interface Waiting<I, O> {
@@ -22,7 +22,7 @@ const CALLS = 4;
  * A batcher combines single items into batch calls.
  *
  * An idle batcher sends at the end of the current event loop iteration. While a call is in flight, new items wait until
- * it returns, 3 ms have passed, or a batch is full.
+ * it returns, 3 ms have passed, or a batch is full. With `CALLS` calls in flight, they always wait for one to return.
  *
  * If the server rejects a whole batch, the batcher resends each half. So one bad or oversized item does not fail the
  * others. It does not split the batch if the error applies to every item, as `unauthenticated` does.

@@ -12,7 +12,10 @@ import type { RunSettings } from './subscriber-options.ts';
 export interface SlotsHost extends Pick<Settlements, 'untilRoom'> {
   readonly fetcher: Fetcher;
   readonly runner: Runner;
-  /** Awaits `clearanceOf`, and parses the payload. Null: nothing to await. Never rejects, but may settle the task. */
+  /**
+   * Waits until the task may start (`clearanceOf` in `suspects.ts`), and parses the payload. Returns null if there is
+   * nothing to await. Never rejects, but may settle the task.
+   */
   prepare(delivery: Delivery): Promise<void> | null;
 }
 

@@ -26,13 +26,14 @@ export interface PlainSubscriberOptions extends Pick<LeaseRequest, 'maxPerTopic'
    * The most tasks to lease before a handler is free. Default: as many as the handlers of `run` finish in 100 ms.
    *
    * If you set it, the worker prefetches only the tasks that it can start within a second. Once a task has waited for
-   * three seconds (half a second if unset), all prefetched tasks go back behind their topic's other tasks.
+   * three seconds (half a second without this option), all prefetched tasks go back behind their topic's other tasks.
    *
-   * The queue never prefetches a task that has a time-out, is on its last attempt, or is in a topic with limits.
+   * The queue never prefetches a task that is on its last attempt, has lost its worker twice, or is in a topic with
+   * limits, such as `maxInFlight`. Nor does it prefetch a task if the task or its topic has a `maxRunMs`.
    */
   readonly prefetch?: number;
   /**
-   * The server ends this worker's leases once it has been disconnected for this many milliseconds. Each ended lease
+   * If this worker stays disconnected for this many milliseconds, the server ends the worker's leases. Each ended lease
    * counts as an attempt. The worker cannot reconnect while a handler blocks the event loop. An embedded queue
    * ignores this option. Default: the tasks return when their leases expire.
    */
@@ -50,8 +51,8 @@ export interface PlainBatchOptions extends RunOptions {
   /** The maximum number of tasks in a batch, at most 1,000. Default: 100. */
   readonly size?: number;
   /**
-   * How long a batch waits for more tasks after its first one, in milliseconds. Default: 50. A task with a time-out
-   * waits for at most a tenth of that time-out.
+   * How long a batch waits for more tasks after its first one, in milliseconds. Default: 50. A lease call in flight can
+   * add up to 500 ms. A task with a time-out waits for at most a tenth of that time-out.
    */
   readonly waitMs?: number;
 }
@@ -62,7 +63,7 @@ export interface SubscriberSettings {
   /** The fields that all lease calls of the subscriber share. */
   readonly request: Omit<LeaseRequest, 'max' | 'signal'> &
     Required<Pick<LeaseRequest, 'worker' | 'leaseMs' | 'waitMs'>>;
-  /** The number of tasks to prefetch. Null means that it adapts to the speed of the handlers. */
+  /** The most tasks to prefetch. Null: the option is unset, so `AutomaticPrefetch` decides. */
   readonly prefetch: number | null;
   readonly returnAfterMs: number | null;
   readonly maxRunMs: number | null;

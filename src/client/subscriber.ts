@@ -55,7 +55,7 @@ export class Subscriber<K extends Task = Task> extends Drainable implements Asyn
   readonly #settlements: Settlements;
   readonly #presence: Presence | null;
   /**
-   * The slots of each `run` and `runBatch`. They stay here during a drain, to run tasks whose results handlers await.
+   * The slots of each `run` and `runBatch`. They stay in this set during a drain, for `Slots.serveAwaited`.
    */
   readonly #runs = new Set<Slots>();
   /** The number of active runs and iterators. The subscriber leases tasks only while there is one. */
@@ -132,7 +132,7 @@ export class Subscriber<K extends Task = Task> extends Drainable implements Asyn
    *     });
    *
    * @returns resolves when the subscriber is drained or closed. Rejects if the queue refuses to lease tasks, for
-   *   example because the API key is not for these topics.
+   *   example because the API key is not for these topics. Rejects at once on a draining or closed subscriber.
    * @throws QueueError `invalid-input` if an option is invalid
    */
   run(handler: Handler<K>, options: RunOptions = {}): Promise<void> {

@@ -30,8 +30,8 @@ export function runsSuspect(): boolean {
 }
 
 /**
- * Lets a suspect run, or snoozes it if another suspect still has its head start. It goes back to the queue instead of
- * waiting here, where a crash caused by the other suspect would cost it an attempt.
+ * Lets a suspect run, or snoozes it if another suspect still has its head start. A snoozed task waits in the queue,
+ * because in this process a crash caused by the other suspect would cost it an attempt.
  * @returns whether the suspect was admitted
  */
 export function admitSuspect(delivery: Delivery, leaseMs: number): boolean {

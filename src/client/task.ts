@@ -27,9 +27,9 @@ export interface Task<P = unknown, N extends string = string, R = unknown> {
   /** When the task was enqueued, in milliseconds since 1970, on the clock of the queue. */
   readonly enqueuedAt: number;
   /**
-   * Aborted within a second after the attempt has ended: by a time-out, a cancel, a purge, a lost lease or a drain. Its
-   * reason is an `AttemptEndedError`, whose `code` says which, or a `ClientClosedError`. Pass it to `fetch` and other
-   * long calls.
+   * Aborted within a second after the attempt has ended: by a time-out, a cancel, a purge, an operator, a lost lease or
+   * a drain. The reason is an `AttemptEndedError`, whose `code` says which, or a `ClientClosedError` after `close()`.
+   * Pass the signal to `fetch` and other long calls.
    */
   readonly signal: AbortSignal;
   /**
@@ -43,7 +43,8 @@ export interface Task<P = unknown, N extends string = string, R = unknown> {
   success(result?: R): Promise<void>;
   /**
    * Fails this attempt. The queue tries the task again after the topic's backoff. If no attempts are left, the task
-   * becomes a dead letter. A handler need not call this: it can throw the reason.
+   * becomes a dead letter. A handler need not call this: it can throw the reason. Once a drain has aborted the signal,
+   * `fail` releases the task instead, so the attempt does not count.
    *
    * If the queue refuses a `fail`, `release` or `snooze`, and the handler then just returns, the attempt fails with
    * that refusal.
@@ -103,6 +104,8 @@ export type Handler<K extends Task> = (task: K) => Returned<TaskResult<K> | Erro
  * same order: an `Error` fails that task, and any other value is its result. When it throws, all have failed. A task
  * that the handler has settled itself keeps that outcome. Promises in the array are awaited. A rejected entry of
  * `Promise.allSettled` fails its task. To store a result of that shape, call `task.success`.
+ *
+ * If the handler throws only because the attempt of one task has ended, the other tasks are released, not failed.
  *
  * If it returns a non-array, or an array of the wrong length, the tasks become dead letters. A retry would repeat
  * finished work.
