@@ -5,6 +5,7 @@
 import http from 'node:http';
 import https from 'node:https';
 import { BlockList, isIP } from 'node:net';
+import querystring from 'node:querystring';
 import type { Duplex } from 'node:stream';
 import { urlToHttpOptions } from 'node:url';
 import { invalid } from '../core/errors.ts';
@@ -32,8 +33,7 @@ export function proxyFor(target: URL, env: Readonly<Record<string, string | unde
       .split(/[\s,]+/),
   ];
   if (text === '' || exceptions.some((entry) => matches(entry, target))) return null;
-  // Escapes each % that begins no valid escape, so that a password may contain a literal %, as in curl.
-  const address = (text.includes('://') ? text : `http://${text}`).replace(/%(?![\da-f]{2})/gi, '%25');
+  const address = text.includes('://') ? text : `http://${text}`;
   if (/^https?:/i.test(address) && URL.canParse(address)) return new URL(address);
   throw invalid(
     name,
@@ -66,10 +66,14 @@ function isInRange(host: string, network: string, bits: number): boolean {
 
 const authorityOf = (url: URL): string => `${url.hostname}:${portOf(url)}`;
 
+/** Returns an address's `user:password`, or null. A % that begins no escape stands for itself, as in curl. */
+export const loginOf = ({ username, password }: URL): string | null =>
+  username === '' && password === '' ? null : querystring.unescape(`${username}:${password}`);
+
 /** The header with the user and password of a proxy's address. */
 export function proxyAuthorization(proxy: URL): Record<string, string> {
-  const { auth } = urlToHttpOptions(proxy);
-  return auth ? { 'proxy-authorization': `Basic ${Buffer.from(auth).toString('base64')}` } : {};
+  const login = loginOf(proxy);
+  return login === null ? {} : { 'proxy-authorization': `Basic ${Buffer.from(login).toString('base64')}` };
 }
 
 /** Makes TLS connections to one server through the tunnels of a proxy (CONNECT). */
@@ -87,7 +91,7 @@ export class TunnelAgent extends https.Agent {
 
   /** The request that opens a tunnel. */
   get tunnel(): https.RequestOptions {
-    const { protocol, hostname, port } = urlToHttpOptions(this.#proxy);
+    const { protocol, hostname, port } = urlToHttpOptions(new URL(this.#proxy.origin));
     return {
       ...{ protocol, hostname, port, method: 'CONNECT', path: this.#authority, agent: false },
       // Makes Node check an https proxy's certificate against the proxy's name, instead of the Host header.

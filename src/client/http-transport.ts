@@ -8,7 +8,7 @@ import { currentTls, type TlsCredentials, type TlsSource } from '../core/tls.ts'
 import { portOf } from '../core/url.ts';
 import { LONGEST_TIMER_MS } from './abort.ts';
 import { ConnectionError } from './errors.ts';
-import { isLoopback, proxyAuthorization, proxyFor, TunnelAgent } from './forward-proxy.ts';
+import { isLoopback, loginOf, proxyAuthorization, proxyFor, TunnelAgent } from './forward-proxy.ts';
 
 export interface HttpCall {
   readonly method: 'GET' | 'POST' | 'PUT' | 'PATCH' | 'DELETE';
@@ -110,9 +110,7 @@ export class HttpTransport {
       host,
       port: portOf(peer),
       ...(relay !== null && { servername: isIP(host) === 0 ? host : '' }),
-      ...(url.username === ''
-        ? {}
-        : { auth: `${decodeURIComponent(url.username)}:${decodeURIComponent(url.password)}` }),
+      auth: loginOf(url),
     };
   }
 

@@ -231,3 +231,10 @@ it('reads the address of a proxy as curl does', () => {
   const proxy = proxyFor(new URL('https://queue.test'), { HTTPS_PROXY: 'HTTP://ada:50%x%21@proxy.test' });
   expect(proxyAuthorization(proxy!)).toEqual({ 'proxy-authorization': `Basic ${btoa('ada:50%x!')}` });
 });
+
+it.each(['100%', 'ab%cd'])('accepts the password %s, which is not valid percent-encoding', async (password) => {
+  const { host, seen } = await startProxy(await serverForTest());
+  const client = connect(`http://bob:${password}@queue.test`, {}, { http_proxy: `ada:${password}@${host}` });
+  await client.publisher().publish('mail', 1);
+  expect(seen).toHaveLength(1);
+});
