@@ -9,6 +9,7 @@ import {
   isOrderUnknown,
   mayBeRecalled,
   mayHaveEnded,
+  mayHaveReached,
   name,
   replaces,
   type TaskFacts,
@@ -17,14 +18,13 @@ import {
 const UNSETTLED: ReadonlySet<TaskState> = new Set(['ready', 'delayed', 'leased']);
 
 /**
- * No task is delivered before its delay or back-off has passed. Skips tasks that may have been rescheduled or replaced,
- * and all topics with a redrive.
+ * No task is delivered before its delay or back-off has passed. Skips tasks that may have been rescheduled, redriven or
+ * replaced.
  */
 export function neverEarly(facts: Facts): readonly string[] {
   const violations: string[] = [];
-  const redriven = redrivenTopics(facts);
   for (const task of facts.tasks.values()) {
-    if (task.reschedules.length > 0 || redriven.has(task.topic) || wasReplaced(facts, task)) continue;
+    if (task.reschedules.length > 0 || mayBeRedriven(facts, task) || wasReplaced(facts, task)) continue;
     const deliveries = inOrder(facts, task.deliveries);
     const accepted = task.attempts.find(({ outcome }) => outcome === 'accepted');
     const delayMs = accepted?.sent.input.delayMs;
@@ -58,8 +58,8 @@ export function neverEarly(facts: Facts): readonly string[] {
   return violations;
 }
 
-const redrivenTopics = (facts: Facts): ReadonlySet<string> =>
-  new Set(facts.calls('redrive').map(({ args }) => args.topic));
+const mayBeRedriven = (facts: Facts, task: TaskFacts): boolean =>
+  facts.calls('redrive').some((redrive) => mayHaveReached(redrive, task));
 
 /**
  * Returns the nack or release that ended a lease, and the task's minimum wait after it. Returns null if no wait
@@ -84,12 +84,11 @@ const wasReplaced = (facts: Facts, task: TaskFacts): boolean =>
 
 /**
  * The attempt number never exceeds `maxAttempts`. Each delivery raises it by one, unless the previous lease was
- * released or recalled (`mayBeRecalled`). With faults, it may rise by more. Topics with a redrive get only the first
- * check.
+ * released or recalled (`mayBeRecalled`). With faults, it may rise by more. A task that may have been redriven gets
+ * only the first check.
  */
 export function attemptsCount(facts: Facts): readonly string[] {
   const violations: string[] = [];
-  const redriven = redrivenTopics(facts);
   for (const task of facts.tasks.values()) {
     const accepted = task.attempts.find(({ outcome }) => outcome === 'accepted');
     const maxAttempts = accepted?.sent.input.maxAttempts ?? facts.settings(task.topic).maxAttempts;
@@ -99,7 +98,7 @@ export function attemptsCount(facts: Facts): readonly string[] {
       const report = (what: string) =>
         violations.push(`attempts: ${task.id} came as attempt ${attempt} (${name(delivery.call)}), ${what}`);
       if (accepted !== undefined && attempt > maxAttempts) report(`and has ${maxAttempts}`);
-      if (redriven.has(task.topic)) continue;
+      if (mayBeRedriven(facts, task)) continue;
       const before = deliveries[index - 1];
       if (before !== undefined && isOrderUnknown(facts, before, delivery)) continue;
       const released = before?.settlements.some(({ kind, ok }) => kind === 'release' && ok !== false) ?? false;

@@ -223,6 +223,15 @@ describe('Q1: no lost and no phantom tasks', () => {
     expect(asked.broken()).toEqual(['Q1 loss']);
   });
 
+  test.each([
+    [0, ['Q1 loss']],
+    [20, []],
+  ])('a missing task that was enqueued at 10, and a purge at %i', (at, broken) => {
+    const story = new HistoryBuilder().put(10, 1).call('purge', at, { topic: 't' }, ok(null)).finalListing({});
+    story.call('task', 100_002, { topic: 't', id: id(1) }, { kind: 'refused', code: 'task-not-found' });
+    expect(story.broken()).toEqual(broken);
+  });
+
   test('a result that no ack sent', () => {
     const story = leased().settle(20, 'ack', 'lease-1-10', { result: 'mine' });
     expect(story.finalListing({ 1: 'done' }, { result: 'another' }).broken()).toEqual(['Q1 loss']);
@@ -609,6 +618,27 @@ describe('times and counts', () => {
   test('a delayed task that comes early', () => {
     const story = enqueued({ delayMs: 500 }).lease(100, [{ index: 1 }]);
     expect(story.broken()).toEqual(['early']);
+  });
+  test('a delayed task that comes early, and was enqueued after a redrive', () => {
+    const story = new HistoryBuilder().call(
+      'redrive',
+      0,
+      { topic: 't', request: {} },
+      ok({ redriven: 1, refused: [] }),
+    );
+    expect(
+      story
+        .put(10, 1, { delayMs: 500 })
+        .lease(100, [{ index: 1 }])
+        .broken(),
+    ).toEqual(['early']);
+  });
+  test('a task of a priority that the call has not requested', () => {
+    expect(
+      enqueued()
+        .lease(10, [{ index: 1 }], { priorities: [9] })
+        .broken(),
+    ).toEqual(['lease']);
   });
   test('a nacked task that returns early', () => {
     const story = leased().settle(20, 'nack', 'lease-1-10', { delayMs: 500 });

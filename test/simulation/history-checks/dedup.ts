@@ -167,11 +167,9 @@ function wronglyDeduplicated(facts: Facts, attempt: EnqueueAttempt): string | nu
         ? other.outcome === 'accepted' || mayBeRepeated(facts, other.call)
         : other.outcome === 'doubtful'),
   );
-  const repeats = attempt.call.args.tasks.some(
-    ({ input }) => input.messageId === attempt.messageId && input !== attempt.sent.input,
-  );
+  const first = attempt.call.args.tasks.find(({ input }) => input.messageId === attempt.messageId);
   // A message id that is repeated within one call is deduplicated against its first occurrence.
-  if (repeats) return null;
+  if (first !== undefined && first.input !== attempt.sent.input) return null;
   if (!made) return 'no producer enqueued that task';
   if (!facts.history.calm) return null;
   const acks = task.deliveries.flatMap(({ settlements }) =>

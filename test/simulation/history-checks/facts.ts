@@ -331,3 +331,10 @@ export const inOrder = ({ history }: Facts, deliveries: readonly Delivery[]): re
 /** True if two deliveries may have happened in the opposite order. */
 export const isOrderUnknown = ({ history }: Facts, earlier: Delivery, later: Delivery): boolean =>
   history.clockErrorMs > 0 && later.call.began.at <= earlier.call.ended!.at;
+
+/** Whether a call on a whole topic may have changed a task. It has not if it succeeded before the task's enqueue began. */
+export function mayHaveReached({ args, answer, ended }: Call<'purge' | 'redrive'>, task: TaskFacts): boolean {
+  const accepted = task.attempts.find(({ outcome }) => outcome === 'accepted');
+  const isEarlier = answer?.kind === 'ok' && accepted !== undefined && ended!.at < accepted.call.began.at;
+  return args.topic === task.topic && !isEarlier;
+}

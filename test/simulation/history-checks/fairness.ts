@@ -120,7 +120,7 @@ function asksFor(facts: Facts, { args }: Call<'lease'>, { task, priority }: Read
 const selects = ({ topics }: Call<'lease'>['args'], topic: string): boolean =>
   topics?.some((text) => (text.endsWith('*') ? topic.startsWith(text.slice(0, -1)) : text === topic)) ?? true;
 
-/** A lease call returns only the requested topics, and no more than `max` and `maxPerTopic` tasks. */
+/** A lease call returns only the requested topics and priorities, and no more than `max` and `maxPerTopic` tasks. */
 export function matchesRequest(facts: Facts): readonly string[] {
   return facts.calls('lease').flatMap((call) => {
     if (call.answer?.kind !== 'ok') return [];
@@ -133,6 +133,12 @@ export function matchesRequest(facts: Facts): readonly string[] {
     for (const [topic, count] of perTopic) {
       if (count > (args.maxPerTopic ?? Number.POSITIVE_INFINITY)) faults.push(`${count} tasks of ${topic}`);
       if (!selects(args, topic)) faults.push(`tasks of ${topic}`);
+    }
+    for (const { topic, priority } of got) {
+      const { bands, buckets, ordered } = facts.settings(topic);
+      // In these topics, tasks of several priorities share a log.
+      if (bands !== null || buckets !== null || ordered) continue;
+      if (args.priorities?.includes(priority) === false) faults.push(`a task of priority ${priority}`);
     }
     return faults.map((fault) => `lease: ${name(call)} got ${fault}, which it did not request`);
   });

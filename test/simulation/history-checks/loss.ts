@@ -8,6 +8,7 @@ import {
   type Facts,
   isOutcomeUnknown,
   mayBeRepeated,
+  mayHaveReached,
   name,
   replaces,
   type TaskFacts,
@@ -130,8 +131,8 @@ export function nothingLost(facts: Facts): readonly string[] {
 }
 
 /**
- * A task may be missing only if its time to live, or its retention after an ack, may have passed. Any earlier cancel of
- * the task or purge of its topic excuses it too, even if that call failed.
+ * A task may be missing only if its time to live, or its retention after an ack, may have passed. A cancel or a purge
+ * that may have reached the task excuses it too, even if that call failed.
  */
 function unexplainedAbsence(facts: Facts, task: TaskFacts, clock: number): string | null {
   if (task.seen.some(({ info }) => info?.state === 'dead'))
@@ -143,7 +144,7 @@ function unexplainedAbsence(facts: Facts, task: TaskFacts, clock: number): strin
   const settled =
     endings(task, 'ack').some(({ call }) => call.began.clock <= retainedSince) ||
     task.cancels.some(({ began }) => began.clock <= clock) ||
-    facts.calls('purge').some(({ args, began }) => args.topic === task.topic && began.clock <= clock) ||
+    facts.calls('purge').some((purge) => mayHaveReached(purge, task) && purge.began.clock <= clock) ||
     [...task.attempts, ...unansweredWrites(facts, task)].some(
       ({ sent, call }) => (sent.input.ttlMs ?? Number.POSITIVE_INFINITY) + call.began.clock <= clock,
     );

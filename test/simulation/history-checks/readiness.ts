@@ -109,6 +109,9 @@ function isDisturbed(facts: Facts, task: TaskFacts): boolean {
   return task.attempts.some(
     ({ sent, messageId }) =>
       sent.input.ttlMs !== undefined ||
-      (messageId !== null && facts.attempts.some((other) => other.messageId === messageId && other.sent !== sent)),
+      (messageId !== null &&
+        facts.attempts.some(
+          (other) => other.topic === task.topic && other.messageId === messageId && other.sent !== sent,
+        )),
   );
 }

@@ -27,8 +27,8 @@ export async function compareWithRestart(
     silentLogger,
   );
   const [running, restarted] = [await askAll(queue, topics), await askAll(fresh, topics)];
-  return Object.keys(running).flatMap((question) => {
-    const [memory, tables] = [JSON.stringify(running[question]), JSON.stringify(restarted[question] ?? 'absent')];
+  return Object.keys({ ...running, ...restarted }).flatMap((question) => {
+    const [memory, tables] = [running, restarted].map((answers) => JSON.stringify(answers[question] ?? 'absent'));
     if (memory === tables) return [];
     const at = Math.max(0, [...memory!].findIndex((letter, index) => letter !== tables![index]) - 60);
     return [
@@ -71,7 +71,7 @@ async function tasksOf(queue: Queue, topic: string): Promise<readonly (readonly 
   for (let after: string | undefined = ''; after !== undefined; ) {
     const page: TaskPage = await queue
       .tasks(topic, { limit: 1_000, ...(after && { after }) })
-      .catch(() => ({ tasks: [] }));
+      .catch((error: unknown) => (codeOf(error) === 'topic-not-found' ? { tasks: [] } : Promise.reject(error)));
     tasks.push(...page.tasks);
     after = page.after;
   }

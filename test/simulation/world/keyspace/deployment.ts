@@ -170,9 +170,9 @@ export class KeyspaceDeployment implements Deployment {
     return this.#attempts.leases(calls);
   }
 
-  /** The commit checker's violations. Unlike `violations`, they need no history of calls. */
-  get commitViolations(): string[] {
-    return this.#checker.violations;
+  /** The violations that the commits alone show. Unlike `violations`, they need no history of calls. */
+  get commitViolations(): readonly string[] {
+    return [...this.#checker.violations, ...this.#grace.violations];
   }
 
   violations(calls: readonly AnyCall[]): readonly string[] {
@@ -180,7 +180,6 @@ export class KeyspaceDeployment implements Deployment {
       ...this.commitViolations,
       ...this.#nemesis.violations,
       ...this.#attempts.violations(calls),
-      ...this.#grace.violations,
       ...this.cassandra.data.warnings.slice(0, 1).map((warning) => `Cassandra: ${warning}`),
     ];
   }
