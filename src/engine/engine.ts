@@ -194,6 +194,7 @@ export class Engine {
         mayEvict: (topic, mayWrite) => this.indexEntries.mayEvict(topic, mayWrite),
         onEvicted: (topic) => derived.onEvicted(topic),
       },
+      this.owns,
     );
     const state = new State(residents, derived, this.owns);
     this.derived = derived;

@@ -36,6 +36,7 @@ import { areCursorsInOrder } from './state/invariants.ts';
 import { OpenTasks, openRangesOf } from './state/open-tasks.ts';
 import type { Prefix } from './state/prefixes.ts';
 import { ReadBudget, reserve, withReserved } from './state/read-budget.ts';
+import type { Owns } from './state/row-cache.ts';
 import type { State } from './state/state.ts';
 import { largeBytesAt, largeBytesOf, likelyBytesOf, rowsWithinBytes, withinBytes } from './state/steps.ts';
 import { isOpen, isUntouched } from './state/task-row.ts';
@@ -88,7 +89,7 @@ interface LoaderContext extends Pick<Environment, 'yieldToEventLoop'>, SlowLoadC
   readonly store: Store;
   readonly state: State;
   readonly steps: StepScheduler;
-  owns(table: Table, key: object): boolean;
+  readonly owns: Owns;
   /** Runs when a topic has become resident. */
   onLoaded(topic: Topic, open: OpenTasksByTier): void;
 }
@@ -140,6 +141,8 @@ export class Loader {
     const key = { prefix: '*', shard };
     while (owns('prefixCount', key) && state.prefixes.find(key) === undefined) {
       await this.#read(
+        'prefixCount',
+        [key],
         () => store.read('prefixCount', [key]),
         ([row]) => state.prefixes.adopt(key, row ?? null),
       );
@@ -186,7 +189,7 @@ export class Loader {
     };
     const { rows, next } = await (isLarge && store.readDelayed !== undefined
       ? locateDamage([from], () => store.readDelayed!(from, limit, true))
-      : this.#read(() => this.readDelayed(log, from, limit), adopt));
+      : this.#read('delayed', [from], () => this.readDelayed(log, from, limit), adopt));
     return { keys: rows.map(({ dueAt, uid }) => ({ topic: from.topic, dueAt, uid })), next };
   }
 
@@ -266,6 +269,8 @@ export class Loader {
     };
     const load = (some: readonly never[]): Promise<unknown> =>
       this.#read(
+        table,
+        some,
         () => read(some),
         (rows) => {
           for (const [index, key] of some.entries())
@@ -277,7 +282,6 @@ export class Loader {
     for (let from = 0; from < keys.length && (from === 0 || loaded.bytes < loaded.maxBytes); ) {
       const step = withinBytes(keys.slice(from), (key) => this.#largeBytesOfKey(table, key), maxBytes);
       from += step.length;
-      for (const key of step) this.#checkOwner(table, key);
       await ('topic' in step[0]! ? loadIsolated(step, ({ topic }) => topic, loadOfTopics) : load(step));
     }
   }
@@ -298,8 +302,17 @@ export class Loader {
    * Runs `read` with the cache pinned, and passes the result to `adopt`. If this server has handed over shards
    * meanwhile, it discards the result, because the new owner may have changed the rows. It also discards the result if
    * the cache has ended the pin early (`Pin.isBroken`).
+   * @param keys the rows to read, or their topics. Each read checks their owner itself, because a shard may have left
+   *   since the caller's last `await`. A cached row of another server would be stale when its shard returns
+   * @throws QueueError `not-owner`
    */
-  async #read<T>(read: () => Promise<T>, adopt: (result: T) => void): Promise<T> {
+  async #read<T>(
+    table: Table,
+    keys: readonly object[],
+    read: () => Promise<T>,
+    adopt: (result: T) => void,
+  ): Promise<T> {
+    for (const key of keys) this.#checkOwner(table, key);
     const { residents } = this.#context.state;
     const { handovers } = residents;
     const pin = residents.cache.pin();
@@ -342,9 +355,10 @@ export class Loader {
     const { store, state } = this.#context;
     const { log, from } = request;
     const [topic, tier, count] = [log.topic.name, log.tier, this.#countToRead(request)];
-    this.#checkOwner('topic', { topic });
     const read = () => store.readRange('task', { topic, tier, id: from }, count, from + count);
     await this.#read(
+      'topic',
+      [{ topic }],
       () => this.#transfer(topic, likelyBytesOf(log, from, count), read),
       (rows) => {
         const byId = new Map(rows.map((row) => [row.id, row]));
@@ -359,7 +373,6 @@ export class Loader {
    * the background, so that it does not delay the others (`slow-loads.ts`).
    */
   async #loadTopics(names: readonly string[]): Promise<void> {
-    for (const topic of names) this.#checkOwner('topic', { topic });
     const readQuick = async () => {
       const topics = await this.readTopics(names);
       return Promise.all(
@@ -367,6 +380,8 @@ export class Loader {
       );
     };
     await this.#read(
+      'topic',
+      names.map((topic) => ({ topic })),
       () => Promise.all([readQuick(), this.#readPrefixes(names)]),
       ([topics, rowOfPrefix]) => {
         for (const [topic, open] of topics) {
@@ -394,7 +409,7 @@ export class Loader {
         isLoaded = true;
       };
       while (!isLoaded && handovers === residents.handovers)
-        await this.#read(() => this.#readPrefixes([topic.name]), adopt);
+        await this.#read('topic', [{ topic: topic.name }], () => this.#readPrefixes([topic.name]), adopt);
     };
     const release = await reserve(this.budget.slowLoads, topic.name, bytes);
     await loadIsolated([topic.name], String, load).finally(release);

@@ -6,6 +6,7 @@ import { deferred } from '../../src/engine/util/deferred.ts';
 import { CassandraStore } from '../../src/storage/cassandra/store.ts';
 import { TableReader } from '../../src/storage/cassandra/table-reader.ts';
 import { TableWriter } from '../../src/storage/cassandra/table-writer.ts';
+import { PartitionTimeoutError } from '../../src/storage/store.ts';
 import { LOST_CONTENT } from '../../src/storage/tables.ts';
 import { fill, namesOf } from '../engine/support/parking.ts';
 import { inCluster } from './story.ts';
@@ -132,6 +133,26 @@ test("a read that meets the other owner's deletion of a large payload reports no
     await lendShard(servers, async () => {});
     answer.resolve();
     expect(await reading).toMatchObject({ id, state: 'ready' });
+  }));
+
+test('Q6: a read of message ids that times out during the hand-over, and is repeated for each topic', () =>
+  inCluster(CLUSTER, async ({ queue, loop, servers }) => {
+    const topics = [0, 1].map((shard) => TOPICS.find((name) => shardOf(name, CLUSTER.shards) === shard)!);
+    await fill(queue, topics);
+    const [{ read }, timeOut] = [CassandraStore.prototype, deferred<never>()];
+    const spy = vi.spyOn(CassandraStore.prototype, 'read');
+    spy.mockImplementation(function (this: CassandraStore, table, keys) {
+      return table === 'message' && keys.length > 1 ? timeOut.promise : read.call(this, table, keys);
+    });
+    const task = { payload: 1, messageId: 'm' };
+    const enqueuing = Promise.allSettled([queue.enqueueMany(topics.map((topic) => ({ topic, ...task })))]);
+    await loop.sleep(100);
+    await lendShard(servers, async () => {
+      timeOut.reject(new PartitionTimeoutError('read time-out'));
+      await enqueuing;
+      await queue.enqueue(topics[1]!, task);
+    });
+    expect(await queue.enqueue(topics[1]!, task)).toMatchObject({ deduplicated: true });
   }));
 
 test('a settle call whose topic moves between two steps repeats only the reports that are left', () => {

@@ -17,7 +17,7 @@ import { KNOBS } from '../../core/knobs.ts';
 import { LinkedList } from '../util/linked-list.ts';
 import { NameIndex } from './name-index.ts';
 import { Prefixes } from './prefixes.ts';
-import { RowCache } from './row-cache.ts';
+import { type Owns, RowCache } from './row-cache.ts';
 import type { ResidentGroup, Topic } from './topic.ts';
 
 /**
@@ -63,10 +63,10 @@ export class Residents {
   };
   readonly #on: EvictionEvents;
 
-  constructor(limits: ResidentLimits, on: EvictionEvents) {
+  constructor(limits: ResidentLimits, on: EvictionEvents, owns: Owns) {
     this.limits = limits;
     this.prefixes = new Prefixes(limits.shards);
-    this.cache = new RowCache(this.topics, limits.cacheBytes);
+    this.cache = new RowCache(this.topics, limits.cacheBytes, owns);
     this.#on = on;
   }
 

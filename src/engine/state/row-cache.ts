@@ -7,6 +7,7 @@
  * written or committed cannot be evicted (see `Pin`). Otherwise the read could put an older version into the cache. If
  * the cache grows too much during a read, it breaks that pin, and the read must be repeated (Q10).
  */
+import assert from 'node:assert';
 import { KNOBS } from '../../core/knobs.ts';
 import type { Change } from '../../storage/store.ts';
 import { type KeyOf, type Rows, TABLES, type Table, type TaskRow } from '../../storage/tables.ts';
@@ -30,6 +31,9 @@ export interface Pin {
   readonly addedBytes: number;
 }
 
+/** Whether this server owns the shard of a row. */
+export type Owns = (table: Table, key: object) => boolean;
+
 export class RowCache {
   readonly maxBytes: number;
   /** The number of commits that were sent. */
@@ -37,6 +41,7 @@ export class RowCache {
   /** The total bytes of all rows and topics ever added. `breakLargePins` compares it with `Pin.addedBytes`. */
   addedBytes = 0;
   readonly #topics: ReadonlyMap<string, Topic>;
+  readonly #owns: Owns;
   /** All rows except tasks, which are in `Log.cached`. */
   readonly #rows = new Map<CacheEntry['name'], CacheEntry>();
   /** All rows, sorted by their last load or commit. */
@@ -47,8 +52,9 @@ export class RowCache {
   #bytes = 0;
 
   /** @param maxBytes the budget of the cache. Dirty and pinned rows may exceed it */
-  constructor(topics: ReadonlyMap<string, Topic>, maxBytes: number) {
+  constructor(topics: ReadonlyMap<string, Topic>, maxBytes: number, owns: Owns) {
     this.#topics = topics;
+    this.#owns = owns;
     this.maxBytes = maxBytes;
   }
 
@@ -77,6 +83,8 @@ export class RowCache {
     const name = log === null ? nameOf(table, key) : task.id;
     const known = (log === null ? this.#rows : log.cached)?.get(name);
     if (known !== undefined) return known;
+    // A task needs no check, because only the owner has its topic in memory.
+    assert(log !== null || this.#owns(table, key), "the cache got a row of another server's shard");
     const cached: CacheEntry = {
       table,
       log,

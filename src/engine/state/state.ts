@@ -8,14 +8,14 @@
 import assert from 'node:assert';
 import { QueueError } from '../../core/errors.ts';
 import type { Change, TrimmedRange } from '../../storage/store.ts';
-import type { CheckpointRow, KeyOf, PrefixCountRow, Rows, Table } from '../../storage/tables.ts';
+import type { CheckpointRow, KeyOf, PrefixCountRow, Rows } from '../../storage/tables.ts';
 import type { CachedTable } from './cache-entry.ts';
 import { CacheMiss, type LoadRequest } from './cache-miss.ts';
 import { assertCheckpoint, InvariantViolation } from './invariants.ts';
 import type { NameIndex } from './name-index.ts';
 import type { Prefix, Prefixes } from './prefixes.ts';
 import type { Residents } from './residents.ts';
-import type { RowCache } from './row-cache.ts';
+import type { Owns, RowCache } from './row-cache.ts';
 import { Log, type Topic, taskIn } from './topic.ts';
 import { type UndoEntries, UndoLog } from './undo-log.ts';
 
@@ -84,13 +84,12 @@ export class State {
   readonly prefixes: Prefixes;
   readonly #cache: RowCache;
   readonly #observer: StateObserver;
-  readonly #owns: (table: Table, key: object) => boolean;
+  readonly #owns: Owns;
   #decision: Decision = { rows: [], snapshots: [], topics: [], trimmedRows: 0 };
   /** The changes for the next commit, apart from dirty rows. */
   #unsent = { trimmed: [] as TrimmedRange[], stored: new Map() as StoredRows, topics: new Set<Topic>() };
 
-  /** @param owns whether this server owns the shard of a row */
-  constructor(residents: Residents, observer: StateObserver, owns: (table: Table, key: object) => boolean) {
+  constructor(residents: Residents, observer: StateObserver, owns: Owns) {
     this.residents = residents;
     this.topics = residents.topics;
     this.prefixes = residents.prefixes;
