@@ -34,6 +34,7 @@ export type KeyspaceFault =
   | 'power cut'
   | 'stop'
   | 'join'
+  | 'join and leave'
   | 'isolate'
   | 'outage'
   | 'no quorum'
@@ -142,7 +143,7 @@ export const SHARED_PROFILES: readonly Profile[] = ['restarts', 'moves', 'links'
 const LONG_PROFILES: readonly Profile[] = ['hours', 'days'];
 
 const KEYSPACE_FAULTS: Readonly<Partial<Record<Profile, readonly KeyspaceFault[]>>> = {
-  slow: ['slow tables', 'slow tables', 'slow tables', 'stop'],
+  slow: ['slow tables', 'slow tables', 'slow tables', 'stop', 'join and leave', 'join and leave'],
   unavailable: ['isolate', 'isolate', 'outage', 'no quorum'],
   crashes: ['kill', 'power cut'],
   restarts: ['stop', 'stop', 'join'],

@@ -453,6 +453,20 @@ export const KEYSPACE_MUTANTS: readonly Mutant[] = [
     '.length >= 0',
   ),
   onKeyspace(
+    'foreign-row-cached',
+    'a read that is repeated after a time-out caches the rows of a shard that has left meanwhile',
+    'for (const key of keys) this.#checkOwner(table, key);',
+    "if (table === 'topic') for (const key of keys) this.#checkOwner(table, key);",
+    {
+      edits: [
+        {
+          find: 'from += step.length; await',
+          replace: 'from += step.length; for (const key of step) this.#checkOwner(table, key); await',
+        },
+      ],
+    },
+  ),
+  onKeyspace(
     'hand-over-not-fenced',
     'a late hand-over succeeds during a replay, so its recipient serves a half-replayed shard',
     'if (unfenced.size === 0) return shards;',

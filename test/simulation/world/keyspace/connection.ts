@@ -27,6 +27,8 @@ const REQUEST_MS = 6_000;
 const SLOW_MS = 50;
 /** The longest extra latency of a request to a slow table. */
 const SLOW_TABLE_MS = 3_500;
+/** The share of a slow table's slow reads that time out. */
+const SLOW_TABLE_TIMEOUTS = 0.25;
 
 /** A request has timed out. The database may have executed it, or may execute it later. */
 class TimeoutError extends StoreUnavailableError {}
@@ -139,6 +141,7 @@ export class SimulatedConnection implements WideColumnDatabase {
         this.#recordFault(ms);
         process.after(ms, () => reject(error));
       };
+      if (fault === 'none' && !isWrite && this.#drawReadTimeout(table)) return fail(...replicaTimeout(false));
       if (fault === 'none' || fault === 'crash-after') {
         if (thereMs + backMs > SLOW_MS) this.#recordFault(thereMs + backMs);
         loop.after(thereMs, () => {
@@ -179,6 +182,12 @@ export class SimulatedConnection implements WideColumnDatabase {
     if (probability === undefined || !faults.random.chance(probability)) return [thereMs, backMs];
     const extraMs = faults.random.between(0, SLOW_TABLE_MS);
     return faults.random.chance(0.5) ? [thereMs + extraMs, backMs] : [thereMs, backMs + extraMs];
+  }
+
+  #drawReadTimeout(table: WideTable | null): boolean {
+    const { faults, slowTables } = this.#cassandra;
+    const probability = table === null ? undefined : slowTables.get(table);
+    return probability !== undefined && faults.random.chance(probability * SLOW_TABLE_TIMEOUTS);
   }
 
   /** Records that a slow or failing request will end in `ms`. */

@@ -67,6 +67,15 @@ export class Nemesis {
       case 'join':
         if (servers.wanted < MAX_SERVERS) servers.add();
         return;
+      case 'join and leave': {
+        // The shards return to their former owners, which must have forgotten all rows of them.
+        if (servers.wanted >= MAX_SERVERS) return;
+        servers.add();
+        await loop.sleep(ms);
+        const newest = servers.running.at(-1);
+        if (newest !== undefined && servers.wanted > 1) await servers.stop(newest, { isReplaced: false });
+        return;
+      }
       case 'isolate':
       case 'outage': {
         const victim = fault === 'isolate' ? target.process : null;
