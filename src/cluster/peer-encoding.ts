@@ -5,6 +5,7 @@
  * An extra is a value that JSON cannot hold: bytes, or invalid input such as NaN or a Map. Extras travel in a separate
  * list. The owner thus sees invalid input as the caller gave it, and refuses it with the same error as in a local call.
  */
+import { QueueError } from '../core/errors.ts';
 import { faultOfTag, JsonText } from '../core/json.ts';
 
 /** A value that JSON cannot hold: its path in the message, its type name, and its content as text. */
@@ -35,6 +36,7 @@ const KINDS: Readonly<Record<string, (text: string) => unknown>> = {
   },
 };
 
+/** @throws QueueError `invalid-input` if the value is nested too deeply for the call stack */
 export function toWire(value: unknown): Uint8Array {
   const extras: Extra[] = [];
   const path: (string | number)[] = [];
@@ -66,7 +68,15 @@ export function toWire(value: unknown): Uint8Array {
     ancestors.delete(value);
     return copy ?? value;
   };
-  return Buffer.from(JSON.stringify([strip([value]), extras]));
+  try {
+    return Buffer.from(JSON.stringify([strip([value]), extras]));
+  } catch (error) {
+    if (!(error instanceof RangeError)) throw error;
+    throw new QueueError(
+      'invalid-input',
+      `The call cannot be written as JSON: ${error.message}. Nest its values less.`,
+    );
+  }
 }
 
 export function fromWire(bytes: Uint8Array): unknown {

@@ -23,6 +23,11 @@ it.each([
   expect(jsonText(passed(payload), '')).toBe(jsonText(payload, ''));
 });
 
+it('refuses a payload that is nested too deeply as invalid input', () => {
+  const payload = JSON.parse(`${'['.repeat(100_000)}${']'.repeat(100_000)}`);
+  expect(() => passed(payload)).toThrow(expect.objectContaining({ code: 'invalid-input' }));
+});
+
 const cycle: unknown[] = [];
 cycle.push(cycle);
 
