@@ -467,6 +467,12 @@ export const KEYSPACE_MUTANTS: readonly Mutant[] = [
     },
   ),
   onKeyspace(
+    'rows-kept-after-hand-over',
+    'a server keeps the cached rows of a shard that it gives away, and uses them when the shard returns',
+    'this.cache.evictAllButTasks();',
+    '',
+  ),
+  onKeyspace(
     'hand-over-not-fenced',
     'a late hand-over succeeds during a replay, so its recipient serves a half-replayed shard',
     'if (unfenced.size === 0) return shards;',
