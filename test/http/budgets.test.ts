@@ -456,7 +456,7 @@ describe('slow requests', () => {
     const raw = await connect();
     if (begin !== '') raw.socket.write(begin);
     const answer = await trickle(raw, more);
-    expect(answer).toMatch(/^HTTP\/1\.1 408 [\s\S]*"code":"request-timeout"/);
+    expect(answer).toMatch(/^HTTP\/1\.1 408 [\s\S]*retry-after: 1\r\n[\s\S]*"code":"request-timeout"/);
     expect(usage().refused['slow-request']).toBe(1);
     await eventually(() => isQuiet() && usage().connections.now === 0);
   });

@@ -46,6 +46,7 @@ export const STATUS_OF: Readonly<Record<ErrorCode, number>> = {
 
 /** The Retry-After header of each transient error, in seconds. */
 export const RETRY_AFTER_S: Readonly<Partial<Record<ErrorCode, number>>> = {
+  'request-timeout': 1,
   'topic-full': 5,
   'store-full': 30,
   'store-unavailable': 2,

@@ -81,7 +81,8 @@ async function post(url: string, path: string, body: unknown, headers: object = 
   }
   if (response.ok) return JSON.parse(text);
   const retryAfter = response.headers.get('retry-after');
-  const isRetried = response.status === 503 && retryAfter !== null;
+  // A server answers 408 if it was paused while it read the request.
+  const isRetried = [408, 503].includes(response.status) && retryAfter !== null;
   throw new Refusal(codeIn(text) ?? String(response.status), isRetried, Number(retryAfter) * 1_000 || PAUSE_MS);
 }
 
