@@ -1,5 +1,7 @@
 /** A schedule or its owner changes at the moment of a firing, on a simulated Cassandra. */
 import { expect, test, vi } from 'vitest';
+import { Peers } from '../../src/cluster/peer-client.ts';
+import { QueueError } from '../../src/core/errors.ts';
 import { JOURNAL, wideTableOf } from '../../src/storage/cassandra/wide-tables.ts';
 import { StoreUnavailableError } from '../../src/storage/store.ts';
 import { inCluster } from './story.ts';
@@ -93,4 +95,24 @@ test('a schedule goes on if its deletion is refused while a new owner reads the 
     data.hasQuorum = () => true;
     await loop.sleep(30_000);
     expect((await queue.schedule('s')).nextAt).toBeGreaterThan(servers.clock - 1_000);
+  }));
+
+test("a schedule catches up although its due firings exceed the body limit of the topic's owner", () =>
+  inCluster({ servers: 2, shards: 2, timeScale: 1_000, knobs: {} }, async ({ queue, loop, servers }) => {
+    const { call } = Peers.prototype;
+    let refusals = 0;
+    vi.spyOn(Peers.prototype, 'call').mockImplementation(function (this: Peers, peer, method, args, ...rest) {
+      if (method !== 'enqueue' || (args[1] as readonly unknown[]).length <= 2)
+        return call.call(this, peer, method, args, ...rest);
+      refusals++;
+      return Promise.reject(new QueueError('body-too-large'));
+    });
+    // One of these topics belongs to the server that does not own the schedules.
+    const topics = ['a', 'b'];
+    for (const topic of topics)
+      await queue.setSchedule(topic, { topic, pattern: '*/10 * * * * *', payload: 1, catchUpMs: 200_000 });
+    await servers.freezeAll(100_000);
+    await loop.sleep(60_000);
+    expect(refusals).toBeGreaterThan(0);
+    for (const topic of topics) expect((await queue.topic(topic)).counts.ready).toBe(16);
   }));

@@ -254,10 +254,21 @@ function enqueueFirings(
     // Fails at once if the topic has no owner. Waiting would occupy a job slot that other schedules need.
     if (engine.env.cluster?.hasOwner(row.topic) === false) throw new QueueError('not-owner');
     const tasks = times.map((at) => taskOf(row, at));
-    return (
-      engine.env.cluster?.enqueue(row.topic, tasks, { firstTriedAt: readAt }) ?? enqueue(engine, row.topic, tasks, {})
-    );
+    const { cluster } = engine.env;
+    if (cluster === undefined) return enqueue(engine, row.topic, tasks, {});
+    return inFittingParts(tasks, (part) => cluster.enqueue(row.topic, part, { firstTriedAt: readAt }));
   });
+}
+
+/** Sends tasks to their owner. If they exceed its limit for a request body, sends them in halves. */
+async function inFittingParts(
+  tasks: readonly TaskInput[],
+  send: (part: readonly TaskInput[]) => Promise<readonly EnqueueResult[]>,
+): Promise<readonly EnqueueResult[]> {
+  const results = await (tasks.length === 1 ? send(tasks) : send(tasks).catch(nullIf('body-too-large')));
+  if (results !== null) return results;
+  const half = Math.ceil(tasks.length / 2);
+  return [...(await inFittingParts(tasks.slice(0, half), send)), ...(await inFittingParts(tasks.slice(half), send))];
 }
 
 /** Sets a timer for the next firing of each schedule. It runs in the background, so it does not delay a failover. */
