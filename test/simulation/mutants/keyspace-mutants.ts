@@ -458,6 +458,7 @@ export const KEYSPACE_MUTANTS: readonly Mutant[] = [
     'for (const key of keys) this.#checkOwner(table, key);',
     "if (table === 'topic') for (const key of keys) this.#checkOwner(table, key);",
     {
+      profile: 'slow',
       edits: [
         {
           find: 'from += step.length; await',
@@ -471,6 +472,7 @@ export const KEYSPACE_MUTANTS: readonly Mutant[] = [
     'a server keeps the cached rows of a shard that it gives away, and uses them when the shard returns',
     'this.cache.evictAllButTasks();',
     '',
+    { profile: 'slow' },
   ),
   onKeyspace(
     'hand-over-not-fenced',
