@@ -48,7 +48,12 @@ export class PeerHandler implements PeerAnswers {
       if (method === 'lease') this.#handouts.abandon(args[0] as string);
     };
     if (method === 'refresh') void members.refresh();
-    return { body: toWire(value), unsent };
+    try {
+      return { body: toWire(value), unsent };
+    } catch (error) {
+      unsent();
+      throw error;
+    }
   }
 
   async #answer(method: string, args: readonly unknown[], stamp: Stamp, signal: AbortSignal): Promise<unknown> {
