@@ -50,8 +50,8 @@ export const MUTANTS: readonly Mutant[] = [
   one(
     'read-replaces-memory',
     'a row from a slow read overwrites a newer row in the cache',
-    '.get(name); if (known !== undefined) return known; const cached',
-    '.get(name); if (known !== undefined && known.row === row) return known; const cached',
+    'log.cached)?.get(name); if (known !== undefined) return known;',
+    'log.cached)?.get(name); if (known !== undefined && known.row === row) return known;',
   ),
   one(
     'dropped-while-read',
