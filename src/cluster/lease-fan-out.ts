@@ -243,7 +243,7 @@ export class LeaseFanOut {
   /** Leases from one server, and adds its tasks or its error to `round`. @returns whether to ask no more servers */
   async #takeFrom(round: Round, source: Source, request: LeaseRequest): Promise<boolean> {
     const env = this.#env;
-    const { max = 1 } = request;
+    const max = request.max ?? 1;
     const had = round.tasks.length;
     // Estimates from the average task size so far how many more tasks fit into the answer. This avoids leasing tasks
     // that would have to be released again.
@@ -341,8 +341,8 @@ function noneUnlessBusy(error: unknown): readonly number[] {
   return [];
 }
 
-const fills = (counts: readonly number[], { max = 1 }: LeaseRequest): boolean =>
-  counts.reduce((sum, count) => sum + count, 0) >= max;
+const fills = (counts: readonly number[], { max }: LeaseRequest): boolean =>
+  counts.reduce((sum, count) => sum + count, 0) >= (max ?? 1);
 
 const rotationOf = ({ selection, tier }: Round): string => `${selection}${tier ?? ''}`;
 

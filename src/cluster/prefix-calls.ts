@@ -66,7 +66,7 @@ export function prefixCalls(self: Membership, router: Router): PrefixCalls {
       const { limit } = request;
       // Asks one server after the other, so that their total stays within the limit.
       const results = await router.eachShard('redrive', (results, isPartial): [string, RedriveRequest] | null => {
-        if (limit === undefined) return [prefix, request];
+        if (limit == null) return [prefix, request];
         if (isPartial) return null;
         // The first owner gets the request as it is, and validates it.
         if (results.length === 0) return [prefix, request];

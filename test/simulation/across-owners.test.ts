@@ -337,3 +337,15 @@ test('the list of workers shows each waiting call once, whichever server owns it
     await Promise.all([...polls, loop.sleep(5_000)]);
     expect((await queue.workers()).workers).toEqual([]);
   }));
+
+test('a limit of null means the default, as on one server', () =>
+  inCluster(CLUSTER, async ({ queue }) => {
+    const [topics, none] = [await topicsOf(queue), null as never];
+    await fill(queue, topics);
+    expect((await queue.topics({ limit: none })).topics).toHaveLength(3);
+    expect((await queue.topTopics({ limit: none })).topics).toHaveLength(3);
+    expect((await queue.findTasks({ limit: none })).tasks).toHaveLength(3);
+    await failAll(queue);
+    expect(await queue.redrive('p/*', { limit: none })).toMatchObject({ redriven: 3 });
+    for (const topic of topics) expect(await queue.lease({ topics: [topic], max: none })).toHaveLength(1);
+  }));

@@ -28,7 +28,8 @@ export const sumOf = (all: readonly TopicCounts[]): TopicCounts => {
   return { ready: sum('ready'), delayed: sum('delayed'), leased: sum('leased'), dead: sum('dead') };
 };
 
-export function mergeTopicPages(pages: readonly TopicPage[], { limit = 100 }: { readonly limit?: number }): TopicPage {
+export function mergeTopicPages(pages: readonly TopicPage[], request: { readonly limit?: number }): TopicPage {
+  const limit = request.limit ?? 100;
   const found = pages.flatMap(({ topics }) => topics);
   const topics = found.sort((a, b) => compareNames(a.topic, b.topic)).slice(0, limit);
   const hasMore = found.length > limit || pages.some(({ after }) => after !== undefined);
@@ -50,15 +51,12 @@ const SORT_KEYS: Readonly<Record<TopicSort, (topic: RankedTopic) => number>> = {
 export const sortTopics = (topics: readonly RankedTopic[], sort: TopicSort): readonly RankedTopic[] =>
   topics.toSorted((a, b) => SORT_KEYS[sort](b) - SORT_KEYS[sort](a));
 
-export function mergeTopTopics(
-  answers: readonly TopTopics[],
-  { sort = 'ready', limit = 20 }: TopTopicsRequest,
-): TopTopics {
+export function mergeTopTopics(answers: readonly TopTopics[], { sort = 'ready', limit }: TopTopicsRequest): TopTopics {
   const topics = sortTopics(
     answers.flatMap(({ topics }) => topics),
     sort,
   );
-  return { ...mergeSums(answers), topics: topics.slice(0, limit) };
+  return { ...mergeSums(answers), topics: topics.slice(0, limit ?? 20) };
 }
 
 /** Adds up the totals of `TopTopics` answers that cover different topics. */
@@ -123,7 +121,8 @@ export const mergeSearches = (answers: readonly SearchResult[]): SearchResult =>
   ...anyOf(answers, ['isSampled', 'isLowerBound']),
 });
 
-export function mergeFoundTasks(answers: readonly FoundTasks[], { limit = 50 }: FindTasksRequest): FoundTasks {
+export function mergeFoundTasks(answers: readonly FoundTasks[], request: FindTasksRequest): FoundTasks {
+  const limit = request.limit ?? 50;
   const tasks = answers.flatMap((answer) => answer.tasks).sort((a, b) => changedAt(b) - changedAt(a));
   return {
     tasks: tasks.slice(0, limit),
