@@ -135,6 +135,25 @@ test("a read that meets the other owner's deletion of a large payload reports no
     expect(await reading).toMatchObject({ id, state: 'ready' });
   }));
 
+test('Q6: a read of a message id whose answer arrives after the return', () =>
+  inCluster(CLUSTER, async ({ queue, loop, servers }) => {
+    const topic = TOPICS.find((name) => shardOf(name, CLUSTER.shards) === 1)!;
+    await fill(queue, [topic]);
+    const [{ read }, answer] = [CassandraStore.prototype, deferred<void>()];
+    const spy = vi.spyOn(CassandraStore.prototype, 'read');
+    spy.mockImplementation(function (this: CassandraStore, table, keys) {
+      if (table !== 'message') return read.call(this, table, keys);
+      spy.mockRestore();
+      return read.call(this, table, keys).finally(() => answer.promise);
+    });
+    const enqueue = () => queue.enqueue(topic, { payload: 1, messageId: 'm' });
+    const first = enqueue();
+    await loop.sleep(100);
+    await lendShard(servers, async () => void (await enqueue()));
+    answer.resolve();
+    expect(await first).toMatchObject({ deduplicated: true });
+  }));
+
 test('Q6: a read of message ids that times out during the hand-over, and is repeated for each topic', () =>
   inCluster(CLUSTER, async ({ queue, loop, servers }) => {
     const topics = [0, 1].map((shard) => TOPICS.find((name) => shardOf(name, CLUSTER.shards) === shard)!);

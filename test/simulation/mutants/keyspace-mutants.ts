@@ -475,6 +475,13 @@ export const KEYSPACE_MUTANTS: readonly Mutant[] = [
     { profile: 'slow' },
   ),
   onKeyspace(
+    'read-spans-return',
+    'a server caches the result of a read during which its shard has left and returned',
+    'if (handovers === residents.handovers && !pin.isBroken)',
+    'if (keys.every((key) => this.#context.owns(table, key)) && !pin.isBroken)',
+    { test: 'test/simulation/returning-shard.test.ts' },
+  ),
+  onKeyspace(
     'hand-over-not-fenced',
     'a late hand-over succeeds during a replay, so its recipient serves a half-replayed shard',
     'if (unfenced.size === 0) return shards;',
