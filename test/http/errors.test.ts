@@ -42,7 +42,7 @@ describe('every code', () => {
       errors: [{ path: '/a', message: 'why' }],
     });
     // Each transient error has Retry-After. For `rate-limited`, the rate limiter sets it.
-    const passes = [429, 503, 507].includes(STATUS_OF[code]) && code !== 'rate-limited';
+    const passes = [408, 429, 503, 507].includes(STATUS_OF[code]) && code !== 'rate-limited';
     expect(answer.headers['retry-after'] !== undefined).toBe(passes);
     expect(answer.headers.connection).toBe(
       code === 'shutting-down' || code === 'request-timeout' ? 'close' : 'keep-alive',
