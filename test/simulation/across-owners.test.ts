@@ -18,6 +18,12 @@ const topicsOf = async (queue: Queue, prefix = 'p/'): Promise<readonly string[]>
     ({ shards }) => namesOf(prefix, 200).find((name) => shards.includes(shardOf(name, SHARDS)))!,
   );
 
+/** A topic that this queue's server owns. */
+async function ownTopicOf(queue: Queue): Promise<string> {
+  const index = (await queue.servers()).findIndex(({ status }) => status?.startedAt === queue.status().startedAt);
+  return (await topicsOf(queue))[index]!;
+}
+
 async function failAll(queue: Queue): Promise<void> {
   await nackAll(queue, await queue.lease({ max: 100 }), { dead: true, reason: 'r' });
 }
@@ -202,8 +208,7 @@ test.each(['redrive', 'purge'] as const)('a stop does not wait for the end of a 
 test('a forwarded write is not reported as refused if its unanswered first try has caused the refusal', () =>
   inCluster({ ...CLUSTER, servers: 2 }, async ({ loop, running: [caller, owner], network }) => {
     const { queue } = owner!;
-    const index = (await queue.servers()).findIndex(({ status }) => status?.startedAt === queue.status().startedAt);
-    const topic = (await topicsOf(queue))[index]!;
+    const topic = await ownTopicOf(queue);
     const { id } = await queue.enqueue(topic, { payload: 1, delayMs: 600_000 });
     network.lostAnswers = 1;
     const calls = Promise.allSettled([caller!.queue.reschedule(topic, id!, { runAt: 0 })]);
@@ -218,8 +223,7 @@ test('a forwarded write is not reported as refused if its unanswered first try h
 test.each(['full', 'leased'])('an unanswered replacement is not reported as refused when its topic is %s', (state) =>
   inCluster({ ...CLUSTER, servers: 2 }, async ({ loop, running: [caller, owner], network }) => {
     const { queue } = owner!;
-    const index = (await queue.servers()).findIndex(({ status }) => status?.startedAt === queue.status().startedAt);
-    const topic = (await topicsOf(queue))[index]!;
+    const topic = await ownTopicOf(queue);
     const task = { payload: 'a long payload', messageId: 'a', onDuplicate: 'replace' } as const;
     await queue.enqueue(topic, task);
     network.lostAnswers = 1;
@@ -240,8 +244,7 @@ test.each(['full', 'leased'])('an unanswered replacement is not reported as refu
 test('a server that was frozen beyond the dedup window does not repeat an unanswered enqueue', () =>
   inCluster({ ...CLUSTER, servers: 2 }, async ({ loop, running: [frozen, other], network }) => {
     const [{ queue }, dedupWindowMs] = [other!, 120_000];
-    const index = (await queue.servers()).findIndex(({ status }) => status?.startedAt === queue.status().startedAt);
-    const topic = (await topicsOf(queue))[index]!;
+    const topic = await ownTopicOf(queue);
     await queue.configure(topic, { dedupWindowMs });
     network.lostAnswers = 1;
     const calls = Promise.allSettled([

@@ -93,12 +93,13 @@ export function attemptsCount(facts: Facts): readonly string[] {
     const accepted = task.attempts.find(({ outcome }) => outcome === 'accepted');
     const maxAttempts = accepted?.sent.input.maxAttempts ?? facts.settings(task.topic).maxAttempts;
     const deliveries = inOrder(facts, task.deliveries);
+    const isRedriven = mayBeRedriven(facts, task);
     for (const [index, delivery] of deliveries.entries()) {
       const { attempt } = delivery.task;
       const report = (what: string) =>
         violations.push(`attempts: ${task.id} came as attempt ${attempt} (${name(delivery.call)}), ${what}`);
       if (accepted !== undefined && attempt > maxAttempts) report(`and has ${maxAttempts}`);
-      if (mayBeRedriven(facts, task)) continue;
+      if (isRedriven) continue;
       const before = deliveries[index - 1];
       if (before !== undefined && isOrderUnknown(facts, before, delivery)) continue;
       const released = before?.settlements.some(({ kind, ok }) => kind === 'release' && ok !== false) ?? false;
