@@ -180,7 +180,9 @@ def test_bulk_calls_and_waits_for_tasks_share_connections(proxy: Proxy, topic: s
     asyncio.run(main())
 
 
-def test_many_waits_share_a_few_connections(server: Server, proxy: Proxy, topic: str) -> None:
+def test_many_waits_share_a_few_connections(
+    server: Server, proxy: Proxy, topic: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
     async def main() -> None:
         async with AsyncClient(proxy.url) as client, AsyncClient(server.url) as worker:
             tasks = [await client.publisher().publish(topic, number) for number in range(100)]
@@ -192,6 +194,8 @@ def test_many_waits_share_a_few_connections(server: Server, proxy: Proxy, topic:
             assert await results == list(range(100))
             assert proxy.accepted() <= 16 + 8, "the first look of each wait is an ordinary call"
 
+    # No idle connection is closed and replaced, so the proxy's count is the most that were in use at once.
+    monkeypatch.setattr("ebbmark._http._SURPLUS_SECONDS", 3600)
     asyncio.run(main())
 
 
