@@ -232,6 +232,17 @@ describe('Q1: no lost and no phantom tasks', () => {
     expect(story.broken()).toEqual(broken);
   });
 
+  test.each([
+    ['task-not-found', ['Q1 loss']],
+    ['outcome-unknown', []],
+  ] as const)('a missing or cancelled task, and a cancel that failed with %s', (code, broken) => {
+    const task = { topic: 't', id: id(1) };
+    const story = () => enqueued().call('cancel', 20, task, { kind: 'refused', code });
+    const missing = story().finalListing({}).call('task', 100_002, task, { kind: 'refused', code: 'task-not-found' });
+    expect(missing.broken()).toEqual(broken);
+    expect(story().finalListing({ 1: 'cancelled' }).broken()).toEqual(broken);
+  });
+
   test('a result that no ack sent', () => {
     const story = leased().settle(20, 'ack', 'lease-1-10', { result: 'mine' });
     expect(story.finalListing({ 1: 'done' }, { result: 'another' }).broken()).toEqual(['Q1 loss']);

@@ -58,7 +58,7 @@ function prioritiesOf(facts: Facts, { topic, task, call }: Delivery, sent: numbe
   const byDefault = bands === null ? DEFAULT_PRIORITY : bands[Math.floor(bands.length / 2)]!;
   const changes = facts
     .task(topic, task.id)
-    .reschedules.filter((one) => one.began.at < call.ended!.at && (one.answer?.kind === 'ok' || isOutcomeUnknown(one)));
+    .reschedules.filter((one) => one.began.at < call.ended!.at && mayHaveSucceeded(one));
   return [sent ?? byDefault, ...changes.flatMap(({ args }) => args.change.priority ?? [])];
 }
 
@@ -131,8 +131,8 @@ export function nothingLost(facts: Facts): readonly string[] {
 }
 
 /**
- * A task may be missing only if its time to live, or its retention after an ack, may have passed. A cancel or a purge
- * that may have reached the task excuses it too, even if that call failed.
+ * A task may be missing only if its time to live, or its retention after an ack, may have passed. A cancel that was not
+ * refused excuses it too. So does a purge, even a failed one, because a purge works in several commits.
  */
 function unexplainedAbsence(facts: Facts, task: TaskFacts, clock: number): string | null {
   if (task.seen.some(({ info }) => info?.state === 'dead'))
@@ -143,7 +143,7 @@ function unexplainedAbsence(facts: Facts, task: TaskFacts, clock: number): strin
   const retainedSince = clock + facts.history.momentErrorMs - retentionMs;
   const settled =
     endings(task, 'ack').some(({ call }) => call.began.clock <= retainedSince) ||
-    task.cancels.some(({ began }) => began.clock <= clock) ||
+    task.cancels.some((cancel) => mayHaveSucceeded(cancel) && cancel.began.clock <= clock) ||
     facts.calls('purge').some((purge) => mayHaveReached(purge, task) && purge.began.clock <= clock) ||
     [...task.attempts, ...unansweredWrites(facts, task)].some(
       ({ sent, call }) => (sent.input.ttlMs ?? Number.POSITIVE_INFINITY) + call.began.clock <= clock,
@@ -183,7 +183,7 @@ function unexplainedState(facts: Facts, task: TaskFacts, info: TaskInfo, at: num
         ? null
         : 'it expired before its time';
     default:
-      return task.cancels.length > 0 || wasPurged(facts, task, info)
+      return task.cancels.some(mayHaveSucceeded) || wasPurged(facts, task, info)
         ? null
         : 'it is cancelled without a cancel or a purge';
   }
@@ -224,6 +224,8 @@ export function purgedIsGone(facts: Facts): readonly string[] {
     return [`purge: ${name(late.call)} got ${late.task.id} of ${topic}, which ${name(purge)} had purged`];
   });
 }
+
+const mayHaveSucceeded = (call: AnyCall): boolean => call.answer?.kind === 'ok' || isOutcomeUnknown(call);
 
 const isBefore = (one: AnyCall, other: AnyCall): boolean => one.ended !== null && one.ended.at < other.began.at;
 
