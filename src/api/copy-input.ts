@@ -2,6 +2,7 @@
  * Copies a call's input before the call's first `await`. So an embedded caller may reuse its objects and buffers while
  * the call is pending.
  */
+import { JSON_DEPTH } from '../core/bounds.ts';
 import { asLiteral, CONTENT_FIELDS, isRecord } from '../core/fields.ts';
 import { JsonText, jsonText } from '../core/json.ts';
 
@@ -20,7 +21,7 @@ function copyContent(value: unknown): unknown {
   if (typeof value !== 'object' || value === null) return value;
   if (value instanceof Uint8Array) return new Uint8Array(value);
   try {
-    return new JsonText(jsonText(value, ''));
+    return new JsonText(jsonText(value, '', JSON_DEPTH));
   } catch {
     return value;
   }

@@ -4,6 +4,7 @@ import { cut } from '../core/attempt-error.ts';
 import {
   CATCH_UP_MS,
   DELAY_MS,
+  JSON_DEPTH,
   LEASE_MS,
   LEASE_TASKS,
   LEASE_TOPICS,
@@ -121,9 +122,9 @@ export function encodePayload(value: unknown, path: string, maxBytes: number): P
   return encodeJson(value, path, maxBytes);
 }
 
-/** The JSON text of a value. @throws QueueError if it is not a JSON value, or too large */
+/** The JSON text of a value. @throws QueueError if it is not a JSON value, too deep, or too large */
 export function encodeJson(value: unknown, path: string, maxBytes: number): string {
-  const text = jsonText(value, path);
+  const text = jsonText(value, path, JSON_DEPTH);
   // Counts the bytes only if the text could be too large. A UTF-16 unit takes at most three bytes of UTF-8.
   if (text.length * 3 > maxBytes) {
     const bytes = utf8Bytes(text);

@@ -20,6 +20,11 @@ export const PAYLOAD_BYTES = 256 * 1024;
 export const MAX_PAYLOAD_BYTES = { min: 1024, default: 1024 * 1024, max: 16 * 1024 * 1024 } as const;
 export const PROGRESS_BYTES = 64 * 1024;
 export const METADATA_BYTES = 8 * 1024;
+/**
+ * The maximum nesting depth of a payload, a result and an HTTP body. Deeper values could overflow the stack of a peer
+ * or a worker, which would fail each lease that contains the task.
+ */
+export const JSON_DEPTH = 128;
 export const MESSAGE_ID_BYTES = 2048;
 export const TOPIC_BYTES = 255;
 /**

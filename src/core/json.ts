@@ -15,23 +15,26 @@ export class JsonText {
  * {}, and drops functions. A field with the value `undefined` counts as absent.
  *
  * @param path the JSON pointer of the value in the input, for errors
+ * @param levels the most levels of nested arrays and objects
  * @throws QueueError `invalid-input`
  */
-export function jsonText(value: unknown, path: string): string {
+export function jsonText(value: unknown, path: string, levels = Number.POSITIVE_INFINITY): string {
   if (value instanceof JsonText) return value.text;
   let text: string | undefined;
   let fault: Fault | null = null;
   try {
     // JSON.stringify runs first because it throws on a cycle. `faultOf` would never return.
     text = JSON.stringify(value);
-    fault = faultOf(value);
+    fault = faultOf(value, levels);
   } catch (error) {
     const [message = ''] = textOfError(error).split('\n');
     // JSON.stringify failed on a BigInt, so `faultOf` finds its path. A cycle cannot trap `faultOf` here: it visits
     // values in the same order as JSON.stringify, so it reaches the BigInt first.
-    if (message.includes('BigInt')) fault = faultOf(value);
+    if (message.includes('BigInt')) fault = faultOf(value, levels);
     if (fault === null) throw refused(path, `it cannot be written as JSON: ${message}; for example: {"n": 1}`);
   }
+  if (fault === TOO_DEEP)
+    throw refused(path, `it nests arrays and objects more than ${levels} levels deep; for example: ${fault.instead}`);
   if (fault !== null) {
     throw refused(path + fault.path, `${fault.what} is not a JSON value; for example: ${fault.instead}`);
   }
@@ -49,10 +52,13 @@ interface Fault {
 }
 
 const fault = (what: string, instead: string): Fault => ({ path: '', what, instead });
-const inside = (name: string | number, { path, ...rest }: Fault): Fault => ({
-  path: `/${String(name).replaceAll('~', '~0').replaceAll('/', '~1')}${path}`,
-  ...rest,
-});
+const TOO_DEEP = fault('a deep value', 'JSON.stringify(value), a string');
+
+/** Prepends a field to the path of a fault. `TOO_DEEP` gets no path, because it would be too long to read. */
+const inside = (name: string | number, found: Fault): Fault =>
+  found === TOO_DEEP
+    ? found
+    : { ...found, path: `/${String(name).replaceAll('~', '~0').replaceAll('/', '~1')}${found.path}` };
 
 /**
  * Types that JSON loses, by their `Object.prototype.toString` tag. Unlike `instanceof`, the tag works across Jest's
@@ -76,7 +82,7 @@ export const faultOfTag = (tag: string): Fault | undefined =>
   /Iterator|Generator/.test(tag) ? fault('an iterator', '[...iterator]') : LOST[tag];
 
 /** Finds the first value that JSON cannot hold. The search takes about a fifth of the time of JSON.stringify. */
-function faultOf(value: unknown): Fault | null {
+function faultOf(value: unknown, levels: number): Fault | null {
   switch (typeof value) {
     case 'number':
       return Number.isFinite(value) ? null : fault(String(value), 'null');
@@ -88,21 +94,22 @@ function faultOf(value: unknown): Fault | null {
       return fault(`a ${typeof value}`, 'leave it out');
     case 'object':
       if (value === null) return null;
-      return Array.isArray(value) ? faultOfItems(value) : faultOfObject(value);
+      return Array.isArray(value) ? faultOfItems(value, levels) : faultOfObject(value, levels);
     default:
       return null;
   }
 }
 
-function faultOfItems(items: readonly unknown[]): Fault | null {
+function faultOfItems(items: readonly unknown[], levels: number): Fault | null {
+  if (levels === 0) return TOO_DEEP;
   for (let at = 0; at < items.length; at++) {
-    const found = faultOf(items[at]);
+    const found = faultOf(items[at], levels - 1);
     if (found !== null) return inside(at, found);
   }
   return null;
 }
 
-function faultOfObject(value: object): Fault | null {
+function faultOfObject(value: object, levels: number): Fault | null {
   const prototype: unknown = Object.getPrototypeOf(value);
   if (prototype !== Object.prototype && prototype !== null) {
     if (ArrayBuffer.isView(value)) return fault('binary data', 'Buffer.from(bytes).toString("base64")');
@@ -112,8 +119,9 @@ function faultOfObject(value: object): Fault | null {
   if ('toJSON' in value && typeof value.toJSON === 'function') {
     return value instanceof Date && Number.isNaN(value.getTime()) ? fault('an invalid Date', 'null') : null;
   }
+  if (levels === 0) return TOO_DEEP;
   for (const name in value) {
-    const found = faultOf((value as Readonly<Record<string, unknown>>)[name]);
+    const found = faultOf((value as Readonly<Record<string, unknown>>)[name], levels - 1);
     if (found !== null && Object.hasOwn(value, name)) return inside(name, found);
   }
   return null;

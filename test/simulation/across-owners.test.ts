@@ -1,6 +1,7 @@
 /** A call that spans three owners behaves as on one server, also during a failover. */
 import { describe, expect, test, vi } from 'vitest';
 import type { Queue } from '../../src/api/queue.ts';
+import { JSON_DEPTH } from '../../src/core/bounds.ts';
 import { shardOf } from '../../src/core/message-keys.ts';
 import { EventWaits } from '../../src/engine/scheduling/event-waits.ts';
 import { fill, namesOf } from '../engine/support/parking.ts';
@@ -339,6 +340,17 @@ test('the list of workers shows each waiting call once, whichever server owns it
     expect(workers.map(({ name, waiting }) => [name, waiting]).sort()).toEqual(topics.map((name) => [name, 1]).sort());
     await Promise.all([...polls, loop.sleep(5_000)]);
     expect((await queue.workers()).workers).toEqual([]);
+  }));
+
+test('a payload that is too deep is refused, and the deepest valid one is delivered, whichever server owns it', () =>
+  inCluster(CLUSTER, async ({ queue }) => {
+    const nested = (levels: number) => JSON.parse('['.repeat(levels) + ']'.repeat(levels));
+    for (const topic of await topicsOf(queue)) {
+      const refused = queue.enqueue(topic, { payload: nested(JSON_DEPTH + 1) });
+      await expect(refused).rejects.toThrow('/payload: it nests arrays and objects more than 128 levels deep');
+      await queue.enqueue(topic, { payload: nested(JSON_DEPTH) });
+      expect(await queue.lease({ topics: [topic], max: 10 })).toMatchObject([{ payload: nested(JSON_DEPTH) }]);
+    }
   }));
 
 test('a limit of null means the default, as on one server', () =>

@@ -6,17 +6,10 @@ import { isUtf8 } from 'node:buffer';
 import { type Readable, Writable } from 'node:stream';
 import zlib from 'node:zlib';
 import type { FastifyInstance, FastifyRequest } from 'fastify';
+import { JSON_DEPTH } from '../../core/bounds.ts';
 import { QueueError } from '../../core/errors.ts';
 import type { Admission } from '../overload/admission.ts';
-import {
-  MAX_DEPTH,
-  MAX_ITEMS,
-  MAX_NAME_BYTES,
-  MAX_PARTS,
-  numberFault,
-  STEP_BYTES,
-  structureFault,
-} from './json-checks.ts';
+import { MAX_ITEMS, MAX_NAME_BYTES, MAX_PARTS, numberFault, STEP_BYTES, structureFault } from './json-checks.ts';
 
 /** A body may decompress to this size regardless of its compression ratio. */
 const FREE_BYTES = 1024 * 1024;
@@ -74,7 +67,7 @@ const invalidBody = (message: string): QueueError => new QueueError('invalid-inp
 function refusalOfBytes(bytes: Buffer): QueueError | null {
   if (!isUtf8(bytes)) return invalidBody('it is not valid UTF-8');
   const fault = structureFault(bytes);
-  if (fault === 'deep') return invalidBody(`it nests arrays and objects more than ${MAX_DEPTH} levels deep`);
+  if (fault === 'deep') return invalidBody(`it nests arrays and objects more than ${JSON_DEPTH} levels deep`);
   if (fault === 'long')
     return invalidBody(`a field's name has more than ${MAX_NAME_BYTES} bytes; for example: make that text a value`);
   return fault === 'many' ? new QueueError('body-too-large', TOO_MANY) : null;

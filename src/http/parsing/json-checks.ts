@@ -2,13 +2,9 @@
  * Checks of JSON text that JSON.parse does not make. Each reads the bytes once and skips strings, which takes about a
  * third of the time of JSON.parse.
  */
+import { JSON_DEPTH } from '../../core/bounds.ts';
 import { keepsDigits } from '../../core/json-numbers.ts';
 
-/**
- * The maximum nesting depth of a body. Deeper values could overflow the stack of JSON.stringify and other recursive
- * code.
- */
-export const MAX_DEPTH = 128;
 /**
  * The maximum total of arrays, objects and fields in a body. JSON.parse blocks the event loop for up to 2.6 µs for
  * each. Any JSON payload of up to 256 KiB stays below this limit. To avoid the limit, send a larger payload as bytes.
@@ -56,7 +52,7 @@ function endOfString(bytes: Uint8Array, from: number): number {
  */
 export function structureFault(
   bytes: Uint8Array,
-  maxDepth = MAX_DEPTH,
+  maxDepth = JSON_DEPTH,
   maxParts = MAX_PARTS,
 ): 'deep' | 'many' | 'long' | null {
   // Each level and each part takes at least two bytes, so a short text cannot exceed a limit.
