@@ -155,7 +155,7 @@ async function point(audit: Audit, key: string, before: MessageRow | null, task:
   const hold = isHeld(task) ? before : null;
   const after = {
     ...{ topic: task.topic, key, uid: task.uid, place: placeOf(task), version: (before?.version ?? 0) + 1 },
-    // The engine sets `keepUntil` when the task ends, also for a dead letter. It depends on the dedup window.
+    // Leaves `keepUntil` null, because it depends on the topic's dedup window. The engine sets it when the task ends.
     ...{ settledAt: isDead(task) ? task.changedAt : null, keepUntil: null },
     ...{ generation, heldBy: hold?.heldBy ?? null, heldDueAt: hold?.heldDueAt ?? null },
   };

@@ -2,8 +2,10 @@
  * The store of API keys in a cluster. A server reads the keys from the owner of shard 0, or from the tables if that
  * owner is slow. A revocation succeeds only when the tables have it, so that it also reaches a cut-off server.
  *
- * The tables can briefly show the new `KEYS_VERSION` with a key's old row. So a revocation waits until the tables
- * have both rows. Keys read from the tables are marked `isProvisional`, which makes the next refresh read them again.
+ * A revocation changes two rows: the key's own, and `KEYS_VERSION`. The tables can briefly show the new version with
+ * the old key, so a revocation waits until they have both.
+ *
+ * Keys read from the tables are marked `isProvisional`, which makes the next refresh read them again.
  */
 
 import { within } from '../api/environment.ts';

@@ -217,9 +217,9 @@ export interface Move {
   readonly input: Input;
   readonly from: Readable;
   /**
-   * A time, on the database's clock, at which the queue still had the message. An input without a row may be new, or
-   * finished and already pruned. If its message was still in the queue well after all pruned inputs had finished, the
-   * sink takes the input for new (see `SinkPort.commit`).
+   * A time, on the database's clock, at which the input's message was still in the queue. The sink needs it to tell a
+   * new input from a finished one whose row was pruned, because neither has a row. The input counts as new only if this
+   * time is well after the last pruned input finished (see `SinkPort.commit`).
    */
   readonly since: number;
   /** The position after the last record of the commit. */

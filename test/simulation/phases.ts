@@ -109,7 +109,7 @@ export class Phases {
       await loop.sleep(MAX_LATENCY_MS / 5);
       if (!servers.idle) idleSince = loop.now;
     }
-    // Checks again, because a peer may have fenced a server late, for heartbeats that the last fault delayed.
+    // Waits again. The last fault may have delayed a server's heartbeats, and a peer may have fenced it only now.
     await servers.untilHealthy();
     this.violations.push(...(await Promise.all(idleWorkers.map((worker) => worker.checkWakeUp()))).flat());
     await inspector.prepareDrain();

@@ -16,7 +16,7 @@ interface Props {
   readonly at: readonly number[];
   readonly lines: readonly Line[];
   readonly show: (value: number) => string;
-  /** The y axis: whole numbers, rates whose bursts are cut off, or durations on a logarithmic scale. */
+  /** The y axis. `count` has whole numbers, `rate` clips tall spikes, and `duration` is logarithmic. */
   readonly axis: 'count' | 'rate' | 'duration';
   /** Draws bars, which suit rare events better than a line. */
   readonly hasBars?: boolean;

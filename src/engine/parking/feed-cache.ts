@@ -94,7 +94,7 @@ export class FeedCache {
     let excess = idle.reduce((sum, feed) => sum + this.sizeOf(feed), -this.#capacity);
     if (excess <= 0) return;
     const oldestFirst = this.#oldestFirst(idle, this.sizeOf);
-    // Begins with the API keys that hold over half of the cache, so that they push out no feed of another key.
+    // First evicts the feeds of an API key that holds over half of the cache, so that it cannot push out other feeds.
     const overShare = oldestFirst.filter(({ feed, ofKey }) => this.#shareOf.has(feed) && ofKey > this.#capacity / 2);
     for (const { feed } of new Set([...overShare, ...oldestFirst])) {
       if (excess <= 0) return;

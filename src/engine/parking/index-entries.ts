@@ -148,8 +148,8 @@ export class IndexEntries {
   }
 
   /**
-   * Lowers the times in a checkpoint to now if they lie in the future, which happens if the clock was ahead. Otherwise
-   * each load would treat them as now again, and so restart a rate limit or a retention.
+   * Replaces future times in a checkpoint with now. They occur if the clock was ahead. Loading a topic treats a future
+   * time as the present, so without this each load would restart a rate limit or a retention period.
    */
   #clampTimes(log: Log, now: number): void {
     const { state } = this.#engine;

@@ -44,8 +44,8 @@ const taskHandlers: HandlersOf<'enqueue' | 'enqueueMany' | 'tasks'> = {
       idempotencyKey === undefined ? undefined : { idempotencyKey },
     );
     throwIfAllRefused(tasks);
-    // The Idempotency-Key seemed new, but the queue has deduplicated a task by it. So a concurrent call has used the
-    // key, or an earlier call whose first task is no longer stored. Compares all payloads with those of that call.
+    // The Idempotency-Key seemed new, but the queue has deduplicated a task by it. So the key was already used: by a
+    // concurrent call, or by an earlier call whose first task is gone. Compares all payloads with those of that call.
     if (isNewKey && tasks.some(({ deduplicated }, at) => deduplicated && inputs[at]!.messageId === undefined))
       await checkRepetition(queue, topic, idempotencyKey, inputs, false);
     return { tasks };

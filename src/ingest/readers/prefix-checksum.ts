@@ -1,6 +1,9 @@
 import { crc32 } from 'node:zlib';
 
-/** The most bytes to buffer for `upTo`: twice a record's size limit. No format reads further ahead of its position. */
+/**
+ * The most bytes that `add` keeps out of the checksum, so that `upTo` can still stop among them. It is twice a record's
+ * size limit, because no parser reads further than that beyond the offset that it reports.
+ */
 const READ_AHEAD_BYTES = 32 * 1024 * 1024;
 
 /** A running CRC-32 of the start of a stream. `add` buffers bytes, and `upTo` moves them into the checksum. */

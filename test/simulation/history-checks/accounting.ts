@@ -118,8 +118,8 @@ export function attemptsCount(facts: Facts): readonly string[] {
 }
 
 /**
- * `drained` returns true only if no task was unsettled throughout the call. After the final drain, it returns false
- * only if the listing has an unsettled task.
+ * `drained` must not return true if some task stayed unsettled from the start of the call to its end. After the final
+ * drain, it must not return false if the next listing of the topic shows only settled tasks.
  */
 export function drainedIsDrained(facts: Facts): readonly string[] {
   return facts.calls('drained').flatMap((call) => {

@@ -34,7 +34,7 @@ async def run_in_tasks(worker: Worker, handler: BatchHandler) -> None:
         for cancel in list(cancels):
             cancel()
 
-    # Cancels all handlers when the worker ends. An abort would not reach a handler that has already settled its task.
+    # Cancels all handlers when the worker ends. Aborting their tasks would miss a handler that runs on after settling.
     worker.leasing.ended.add_done_callback(lambda _: _call_soon(loop, cancel_handlers))
 
     async def run(slot: Slot) -> None:

@@ -326,6 +326,6 @@ def _at_exit() -> None:
 
 atexit.register(_at_exit)
 if hasattr(os, "register_at_fork"):
-    # `before` handles an earlier fork that ran no hooks. This process may have reused the descriptors of the engine
-    # that it inherited then, so its child must not close them.
+    # This process may itself come from a fork that ran no hooks. It then still holds its parent's engine, whose
+    # descriptors may now belong to other files. `before` forgets that engine, so the next child does not close them.
     os.register_at_fork(before=notice_fork, after_in_child=_after_fork)
