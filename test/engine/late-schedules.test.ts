@@ -28,6 +28,21 @@ test('a late firing into a topic that stays full is missed', async () => {
   expect(await queue.schedule('s')).toMatchObject({ fired: 0, missed: 1 });
 });
 
+test('a change of the topic enqueues only the late firings that the full old topic has refused', async () => {
+  const server = await started();
+  const input = { ...HOURLY, catchUpMs: 6 * HOUR_MS };
+  await server.queue.configure('t', { maxWaiting: 2 });
+  await server.queue.setSchedule('s', input);
+  const queue = await server.restart({}, 5 * HOUR_MS);
+  await queue.setSchedule('s', { ...input, topic: 'new' });
+  for (let second = 0; second < 10; second++) await server.pass(1_000);
+  const tasks = await queue.lease({ max: 100, maxPerTopic: 100 });
+  const firings = tasks.map(({ metadata }) => metadata['ebbmark-fired-for']);
+  const { fired, missed } = await queue.schedule('s');
+  expect(firings).toEqual([...new Set(firings)]);
+  expect([fired, fired + missed]).toEqual([tasks.length, 5]);
+});
+
 test.each([{ paused: true }, { pattern: '1 * * * *' }])(
   '%o counts the firing that a full store refused',
   async (change) => {

@@ -182,23 +182,22 @@ async function fireLocked(engine: Engine, name: string, log: QueueLogger): Promi
       continue;
     }
     const enqueuing = enqueueFirings(engine, row, due.times, readAt);
-    const results = await enqueuing.catch((error: unknown): readonly EnqueueResult[] => {
+    const answers = await enqueuing.catch((error: unknown): readonly EnqueueResult[] => {
       // Treats a quarantined topic as a refusal of each firing. The schedule records them as missed, and goes on.
       if (!isDamageError(error)) throw error;
       return due.times.map(() => refusal(error as QueueError));
     });
-    const refusals = results.filter((result) => 'code' in result);
+    const refusals = answers.filter((answer) => 'code' in answer);
     const refused = refusals.find(({ code }) => code === 'store-full') ?? refusals[0];
     if (refused !== undefined) {
       log.warn({ schedule: name, code: refused.code }, 'refused to enqueue the task of a schedule');
     }
-    // If the store is full, the firings stay due and are retried. Any other refusal, such as a full topic, skips them.
-    if (refused?.code === 'store-full') return postpone(engine, row, refused.detail);
-    // If the topic is full, late firings get one retry. After an outage, the topic may be full of expired tasks that
-    // the task expirer has not ended yet.
-    if (refused?.code === 'topic-full' && due.times[0]! < now - RETRY_MS && row.refusal !== MAY_HAVE_ROOM)
-      return postpone(engine, row, MAY_HAVE_ROOM);
-    const missed = due.missed + refusals.length;
+    const retryReason = refused === undefined ? null : reasonToRetry(refused, row, due.times[0]! < now - RETRY_MS);
+    const lastAccepted = answers.findLastIndex(({ id }) => id !== null);
+    if (retryReason !== null && lastAccepted === -1) return postpone(engine, row, retryReason);
+    // Before a retry, records the accepted firings. Otherwise a change of the topic would enqueue them a second time.
+    const results = retryReason === null ? answers : answers.slice(0, lastAccepted + 1);
+    const missed = due.missed + results.filter(({ id }) => id === null).length;
     const fired = await engine.execute(() => {
       // If the schedule has changed meanwhile, the loop runs again. Message ids deduplicate the repeated firings.
       const same = unchanged(engine, row);
@@ -208,8 +207,8 @@ async function fireLocked(engine: Engine, name: string, log: QueueLogger): Promi
       state.put('schedule', same, {
         ...row,
         version: row.version + 1,
-        firedUpTo: due.times.at(-1)!,
-        nextAt: due.nextAt,
+        firedUpTo: due.times[results.length - 1]!,
+        nextAt: due.times[results.length] ?? due.nextAt,
         lastFiredFor: enqueued.at(-1)?.at ?? row.lastFiredFor,
         lastTasks: formatRuns(runs.slice(-RUNS_KEPT)),
         fired: row.fired + enqueued.length,
@@ -222,6 +221,21 @@ async function fireLocked(engine: Engine, name: string, log: QueueLogger): Promi
     counters.firings += fired;
     counters.firingsMissed += missed;
   }
+}
+
+/**
+ * Returns why refused firings stay due and are tried again, or null if the schedule skips them.
+ * - A full store is tried again until it has room.
+ * - A full topic gets one retry if the firings are late. After an outage, it may be full of expired tasks that the task
+ *   expirer has not ended yet.
+ */
+function reasonToRetry(
+  { code, detail }: Extract<EnqueueResult, { id: null }>,
+  row: ScheduleRow,
+  isLate: boolean,
+): string | null {
+  if (code === 'store-full') return detail;
+  return code === 'topic-full' && isLate && row.refusal !== MAY_HAVE_ROOM ? MAY_HAVE_ROOM : null;
 }
 
 /**
