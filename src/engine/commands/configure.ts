@@ -36,7 +36,7 @@ export async function configure(engine: Engine, name: string, patch: SettingsPat
     changePrefix(engine, name, { settings: JSON.stringify(own), revision }, patch.paused === true);
   });
   // Recomputes the topics' timers even if the call fails, because its commit may still succeed.
-  await changing.finally(() => reschedulePrefix(engine, name));
+  await engine.topicScan.whileRescheduling(name, () => changing.finally(() => reschedulePrefix(engine, name)));
   return prefix(engine, name).catch((error: unknown) => failAfterChange(toQueueError(error)));
 }
 

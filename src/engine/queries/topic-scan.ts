@@ -32,7 +32,7 @@ export class TopicScan {
   #readySince: number | null = null;
   /** Limits long queries to one place in the step scheduler's queue. The other queries wait here (see `pause`). */
   readonly #pauses = new FairSemaphore(1);
-  /** The running calls of `reschedule`. Each visits the topics whose names start with `begin`. */
+  /** The running calls of `whileRescheduling`. Each covers the topics whose names start with `begin`. */
   readonly #reschedules = new Set<{ readonly begin: string }>();
 
   constructor(
@@ -64,9 +64,14 @@ export class TopicScan {
     const visit = (topic: Topic): void => {
       this.#scheduler.update(topic);
     };
+    await this.whileRescheduling(prefix, () => this.each(visit, prefix.slice(0, -1)));
+  }
+
+  /** Runs `work`. Until it ends, `isRescheduling` is true for the topics below the prefix. */
+  async whileRescheduling(prefix: string, work: () => Promise<void>): Promise<void> {
     const call = { begin: prefix.slice(0, -1) };
     this.#reschedules.add(call);
-    await this.each(visit, call.begin).finally(() => this.#reschedules.delete(call));
+    await work().finally(() => this.#reschedules.delete(call));
   }
 
   /** Whether a topic may still follow the old settings of a prefix. */

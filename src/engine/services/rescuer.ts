@@ -94,7 +94,9 @@ export class Rescuer {
     const { state, store, shards } = engine;
     const isEntered = (log: Suspect): boolean => shards.isEntered(shardOfRow('checkpoint', log, store.shards));
     const owned = suspects.filter((suspect) => engine.owns('checkpoint', suspect) && isEntered(suspect));
-    const symptoms = await indexSymptoms(engine, owned, (shard) => this.#jobs.timerReader.has(String(shard)));
+    const ofIndexes = await indexSymptoms(engine, owned, (shard) => this.#jobs.timerReader.has(String(shard)));
+    // The feeder learns of a prefix's new settings only after their commit, so it may look faulty until then.
+    const symptoms = ofIndexes.filter(({ topic }) => !engine.topicScan.isRescheduling(topic));
     // Loads the topics with a stuck cursor or stalled tasks, because the checks below need them in memory.
     // Leaves out topics with an index symptom, because a load would hide that fault before it is counted.
     const suspicious = owned.filter(({ isCursorStuck, stalledIds }) => isCursorStuck || stalledIds.length > 0);
