@@ -47,7 +47,8 @@ export interface Report {
   readonly fingerprint: string;
 }
 
-const MAX_STEPS = 1_000_000;
+/** Ends a run that loops. A correct run with five servers and many failovers can take 1.2 million steps. */
+const MAX_STEPS = 2_000_000;
 /** The mean interval between two checks of the store. */
 const CHECK_EVERY_MS = 1_000;
 /** How late a delayed task may become ready: one tick to notice that it is due, and one to move it into its log. */

@@ -101,8 +101,11 @@ export class Comparison {
     const item = { ack: { result: this.#payload() }, nack: { delayMs, dead, ...change }, release: change }[kind];
     const progress = random.chance(0.3) ? [{ leaseId, position: this.#payloads++ }] : [];
     const answer = await this.#target.ask((queue) => queue.settle({ progress, [kind]: [{ leaseId, ...item }] }));
-    equal(answer[kind], [{ leaseId, ok: true }]);
     task.progress = progress[0]?.position ?? task.progress;
+    // A full store refuses a larger payload. The task then stays leased.
+    const grows = kind !== 'ack' && Buffer.byteLength(change.payload ?? '') > Buffer.byteLength(String(task.payload));
+    if (grows && this.#target.mayBeFull && answer[kind].some((one) => !one.ok && one.code === 'store-full')) return;
+    equal(answer[kind], [{ leaseId, ok: true }]);
     if (kind !== 'ack') Object.assign(task, change);
     if (kind === 'ack') reference.end(task, 'done');
     else if (kind === 'nack') reference.fail(task, delayMs, dead);
