@@ -23,3 +23,17 @@ test('a server whose clock is ahead closes the journal of a peer without shards 
     expect(openJournals()).toHaveLength(1);
   });
 });
+
+test("a journal is deleted in the end, although the database's clock was ahead when its server left", async () => {
+  const scenario = { servers: 1, shards: 1, keyspaceFaults: ['database clock'], timeScale: 1_000 } as const;
+  await inCluster(scenario, async ({ loop, servers, cassandra, data }) => {
+    const journals = () => new Set(data.rowsOf(JOURNAL).map(({ server }) => server));
+    const aheadMs = 2 * KNOBS.journalCleanerMs;
+    cassandra.clockErrors.fill(aheadMs);
+    await servers.stop(servers.running[0]!, { isReplaced: false });
+    cassandra.clockErrors.fill(0);
+    await servers.start(1);
+    await loop.sleep(2 * aheadMs);
+    expect(journals().size).toBe(1);
+  });
+});

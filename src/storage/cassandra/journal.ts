@@ -243,6 +243,12 @@ export async function readLastRevision({ database }: Connection, name: string): 
   return Number(header?.revision ?? 0);
 }
 
+/** Whether any cell of a journal's header is left. Each commit writes the header, so no record outlives it. */
+export async function hasJournal({ database }: Connection, name: string): Promise<boolean> {
+  const headers = await database.read({ table: JOURNAL, key: { server: name, slot: HEADER }, columns: ['open'] });
+  return headers.length > 0;
+}
+
 /** The place and the size of a record in a journal. */
 export interface RecordHead {
   readonly slot: number;

@@ -22,6 +22,7 @@ import { replayPartBytes } from './buffer-limits.ts';
 import { writeIf } from './conditional.ts';
 import {
   closeJournal,
+  hasJournal,
   type Journal,
   type RecordHead,
   readAvailableRevisions,
@@ -320,6 +321,9 @@ export class ShardTable {
       if (!hasLeft && clock.now() - last < keepMs) continue;
       const time = this.#journal.nextTime();
       await database.write([{ kind: 'delete', table: JOURNAL, key: { server: name }, time }]);
+      // The database stamps conditional writes with its own clock. If that clock was ahead, the journal has survived
+      // the deletion. The server's row then stays, so that a later `cleanUp` finds the journal again.
+      if (await hasJournal(this.#keyspace, name)) continue;
       await database.write([{ kind: 'delete', table: SERVER, key: { part: PART, server: name }, time }]);
     }
   }
