@@ -152,7 +152,7 @@ export class KeyspaceDeployment implements Deployment {
     if (random.chance(0.5)) servers.pick(random)?.process.exit('kill');
     await servers.untilHealthy();
     const queues = () => servers.running.map(({ queue }) => queue);
-    violations.push(...(await loop.until(WRITTEN_MS, () => leftovers(queues(), this.tables))));
+    violations.push(...(await loop.until(WRITTEN_MS + this.#timerCatchUpMs, () => leftovers(queues(), this.tables))));
     if (this.cassandra.data.rowsOf(ACTIVE).some(({ listedAt }) => listedAt === null))
       violations.push('tables: an expired marker has left a row in the active index');
     violations.push(...(await loop.until(GARBAGE_MS, () => this.#garbage())));
@@ -205,11 +205,29 @@ export class KeyspaceDeployment implements Deployment {
     return keyspace;
   }
 
+  /** The stored position of each shard's timer reader. */
+  get #timersFrom(): ReadonlyMap<unknown, number> {
+    const roots = this.cassandra.data.rowsOf(wideTableOf('prefixCount'));
+    return new Map(
+      roots.flatMap(({ shard, timersFrom }) => (timersFrom === null ? [] : [[shard, timersFrom as number]])),
+    );
+  }
+
+  /**
+   * The extra time that the timer readers need after a freeze, if the run has shortened `timerPeriodMs`. They read one
+   * partition per period, so a frozen day can cost 1,440 round trips instead of 24.
+   */
+  get #timerCatchUpMs(): number {
+    const { knobs, rates } = this.#context.scenario;
+    if (knobs.timerPeriodMs === undefined) return 0;
+    const behindMs = this.clockOf() - Math.min(this.clockOf(), ...this.#timersFrom.values());
+    return (behindMs / knobs.timerPeriodMs) * 3 * rates.delayMs;
+  }
+
   /** Reports rows that should have been deleted, such as old journals. The ledger does not check these rows. */
   #garbage(): readonly string[] {
     const { data } = this.cassandra;
-    const roots = data.rowsOf(wideTableOf('prefixCount')).filter(({ timersFrom }) => timersFrom !== null);
-    const timersFrom = new Map(roots.map(({ shard, timersFrom }) => [shard, timersFrom as number]));
+    const timersFrom = this.#timersFrom;
     // Checks for old journals only if the cleaner runs often, and timer periods have their default length. With other
     // knobs, waiting for the cleaner would take too many simulation steps.
     const { journalCleanerMs, timerPeriodMs } = this.#context.scenario.knobs;
