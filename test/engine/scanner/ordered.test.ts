@@ -1,6 +1,7 @@
 /** The feeder rightly passes over some ordered topics. The scanner must not mistake that for a lost wake-up. */
 import { expect, test, vi } from 'vitest';
 import { Feeder } from '../../../src/engine/parking/feeder.ts';
+import { TopicScan } from '../../../src/engine/queries/topic-scan.ts';
 import { TYPICAL_TOPIC_BYTES } from '../../../src/engine/state/topic.ts';
 import { StoreUnavailableError } from '../../../src/storage/store.ts';
 import { fill, NO_ROOM, namesOf } from '../support/parking.ts';
@@ -59,6 +60,8 @@ test('the scanner counts no repair of a topic whose settings have changed since 
   const { server, queue } = await started({ ...NO_ROOM, scanner });
   await fill(queue, ['t/0']);
   await server.pass(1_000);
+  // Hides the running change from the check, as if it began just after it. So only the repair can notice it.
+  vi.spyOn(TopicScan.prototype, 'isRescheduling').mockReturnValue(false);
   let changes = 0;
   const check = vi.spyOn(Feeder.prototype, 'hasPassedOver').mockImplementation(() => {
     void queue.configure('t/*', { maxAttempts: ++changes });
