@@ -2,13 +2,14 @@
  * The lease watcher keeps a long poll open on the leases of one subscriber. So a handler learns of a cancel within a
  * second, however long its lease is. A task that is settled quickly starts no poll, and so costs no call.
  */
+
 import { ROOT_CONTEXT } from '@opentelemetry/api';
 import type { EndCause } from '../core/attempt-history.ts';
 import { LEASE_TASKS } from '../core/bounds.ts';
+import { halvesOf } from '../core/halves.ts';
 import { callIn } from '../telemetry/spans.ts';
 import type { Backend } from './backend.ts';
 import { ConnectionError, isRefusal } from './errors.ts';
-import { halvesOf } from './settlement-batcher.ts';
 
 /** How often the watcher looks for new leases. It starts at most one watch in this time. */
 const TICK_MS = 500;

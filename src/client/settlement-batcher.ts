@@ -1,5 +1,6 @@
 import { type Context, context, ROOT_CONTEXT } from '@opentelemetry/api';
 import { BATCH_BYTES, BATCH_ENTRIES } from '../core/bounds.ts';
+import { halvesOf } from '../core/halves.ts';
 import { callIn } from '../telemetry/spans.ts';
 import { isBatchWide, isRefusal } from './errors.ts';
 
@@ -103,5 +104,3 @@ export class SettlementBatcher<I, O> {
     }
   }
 }
-
-export const halvesOf = <T>(items: readonly T[]) => [items.slice(0, items.length >> 1), items.slice(items.length >> 1)];

@@ -1,3 +1,4 @@
+import { halvesOf } from '../core/halves.ts';
 import type { ActiveInput } from './active-input.ts';
 import { type Context, pauseMs, sleep } from './context.ts';
 import { freshRecord } from './copies.ts';
@@ -197,9 +198,7 @@ export class Committer<R, T> {
   async #bisect(group: readonly Waiting<R>[], error: unknown, alone: Committed): Promise<void> {
     if (group.length > 1 || group[0]!.records.length > 1) this.#warn(error, 'failed to commit; will retry in halves');
     if (group.length === 1) return group[0]!.answer(alone);
-    const middle = group.length >> 1;
-    await this.#commit(group.slice(0, middle), 1);
-    await this.#commit(group.slice(middle), 1);
+    for (const half of halvesOf(group)) await this.#commit(half, 1);
   }
 
   /**

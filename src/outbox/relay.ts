@@ -18,6 +18,7 @@ import { isProxyRefusal } from '../client/errors.ts';
 import { ENQUEUE_TASKS } from '../core/bounds.ts';
 import { QueueError, textOfError } from '../core/errors.ts';
 import { groupBy } from '../core/group-by.ts';
+import { halvesOf } from '../core/halves.ts';
 import type { OutboxDatabase, Waiting } from './database.ts';
 import { readTask } from './task.ts';
 
@@ -175,8 +176,8 @@ export class Relay {
   async #send(topic: string, items: readonly Item[]): Promise<boolean> {
     const results = await this.#enqueue(topic, items);
     if (results === null) {
-      const middle = items.length >> 1;
-      return (await this.#send(topic, items.slice(0, middle))) && this.#send(topic, items.slice(middle));
+      const [first, second] = halvesOf(items);
+      return (await this.#send(topic, first)) && this.#send(topic, second);
     }
     const gone = items.filter((_, index) => results[index]!.id !== null).map(({ row }) => row.id);
     if (gone.length > 0) await this.#database.remove(gone);

@@ -5,6 +5,7 @@
  * the next owner repeats the enqueue, and the message id deduplicates it. That id consists of the schedule's name, the
  * time of the firing, and the schedule's incarnation: a unique id that it gets when it is created.
  */
+
 import { isDeepStrictEqual } from 'node:util';
 import { timetableOf } from '../../api/cron.ts';
 import { refusal } from '../../api/enqueue-parts.ts';
@@ -21,6 +22,7 @@ import type {
 import { checkSchedule, checkScheduleName, checkSchedulesRequest, scheduleNotFound } from '../../api/validate.ts';
 import { PAYLOAD_BYTES, RUNS_KEPT } from '../../core/bounds.ts';
 import { nullIf, QueueError } from '../../core/errors.ts';
+import { halvesOf } from '../../core/halves.ts';
 import { JsonText } from '../../core/json.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { checkTopic, compareNames } from '../../core/names.ts';
@@ -281,8 +283,8 @@ async function inFittingParts(
 ): Promise<readonly EnqueueResult[]> {
   const results = await (tasks.length === 1 ? send(tasks) : send(tasks).catch(nullIf('body-too-large')));
   if (results !== null) return results;
-  const half = Math.ceil(tasks.length / 2);
-  return [...(await inFittingParts(tasks.slice(0, half), send)), ...(await inFittingParts(tasks.slice(half), send))];
+  const [first, second] = halvesOf(tasks);
+  return [...(await inFittingParts(first, send)), ...(await inFittingParts(second, send))];
 }
 
 /** Sets a timer for the next firing of each schedule. It runs in the background, so it does not delay a failover. */
