@@ -13,10 +13,15 @@ export class ClockLags {
   mostMs = 0;
   #highest = 0;
 
+  /** How far `time` is behind the highest reading so far. */
+  lagOf(time: number): number {
+    return Math.max(0, this.#highest - time);
+  }
+
   /** Records a reading at the simulation time `at`, and returns the reading. */
   read(at: number, time: number): number {
     this.#highest = Math.max(this.#highest, time);
-    const ms = this.#highest - time;
+    const ms = this.lagOf(time);
     if (ms === 0) return time;
     this.mostMs = Math.max(this.mostMs, ms);
     const last = this.periods.at(-1);

@@ -1,9 +1,11 @@
 /** One to five servers that run the code of `cluster/` and `storage/cassandra/` on a simulated Cassandra. */
 import type { QueueLogger } from '../../../../src/api/logger.ts';
 import { auditStore } from '../../../../src/audit/audit.ts';
+import type { AuditReport } from '../../../../src/audit/report.ts';
 import { ClusterQueue } from '../../../../src/cluster/queue.ts';
 import { KNOBS } from '../../../../src/core/knobs.ts';
 import { throttledWarnings } from '../../../../src/core/throttled-warnings.ts';
+import type { AuditableStore } from '../../../../src/storage/auditable-store.ts';
 import { type Keyspace, startKeyspace } from '../../../../src/storage/cassandra/keyspace.ts';
 import { takeKeyspace } from '../../../../src/storage/cassandra/open-store.ts';
 import { ACTIVE, JOURNAL, WAKE, wideTableOf } from '../../../../src/storage/cassandra/wide-tables.ts';
@@ -266,8 +268,20 @@ export class KeyspaceDeployment implements Deployment {
   async #stopAndAudit(servers: Servers): Promise<readonly string[]> {
     await servers.stopAll();
     const store = await takeKeyspace(await this.#open(servers.spawn(), { info() {}, warn() {}, error() {} }));
-    const { rules } = await auditStore(store).finally(() => store.close());
+    const { rules } = await this.#audit(store).finally(() => store.close());
     const found = rules.map(({ rule, examples: [first] }) => `audit: ${rule} in ${first?.topic}: ${first?.detail}`);
     return [...found, ...(await this.#compareTables())];
+  }
+
+  /**
+   * A server sets the timer of a due task to its present time. If the clocks are then set back, that timer looks late
+   * until they reach this time again. So an audit that finds a late timer is repeated then.
+   */
+  async #audit(store: AuditableStore): Promise<AuditReport> {
+    const report = await auditStore(store);
+    const lagMs = report.rules.some(({ rule }) => rule === 'late-timer') ? this.clockLags.lagOf(store.now()) : 0;
+    if (lagMs === 0) return report;
+    await this.#context.loop.sleep(lagMs);
+    return auditStore(store);
   }
 }
