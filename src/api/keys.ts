@@ -27,6 +27,7 @@ import {
   type Role,
 } from '../core/api-key.ts';
 import {
+  DEFAULT_LIMITS,
   KEY_DESCRIPTION_BYTES,
   KEY_KEPT_MS,
   KEY_NAME_BYTES,
@@ -192,7 +193,7 @@ export class Keyring implements KeyCalls {
   }
 
   async listKeys({ after, limit }: { readonly after?: string; readonly limit?: number } = {}): Promise<KeyList> {
-    const most = optionalInteger(limit, '/limit', 1, KEY_PAGE) ?? 100;
+    const most = optionalInteger(limit, '/limit', 1, KEY_PAGE) ?? DEFAULT_LIMITS.page;
     await this.#refresh();
     const all = [...this.#cache!.byId.values()].sort((a, b) => a.createdAt - b.createdAt || (a.id < b.id ? -1 : 1));
     const from = after === undefined ? 0 : all.findIndex(({ id }) => id === after) + 1;

@@ -3,6 +3,7 @@ import { minimalPrefixes } from '../core/api-key.ts';
 import { cut } from '../core/attempt-error.ts';
 import {
   CATCH_UP_MS,
+  DEFAULT_LIMITS,
   DELAY_MS,
   JSON_DEPTH,
   LEASE_MS,
@@ -191,7 +192,7 @@ export function checkScheduleName(name: unknown, path = '/name'): string {
 export function checkSchedulesRequest({ limit, after, prefix = '' }: FullArgs<'schedules'>[0]) {
   if (typeof prefix !== 'string' || !isWellFormed(prefix)) throw invalid('/prefix', prefix, 'a text', '"reports/"');
   return {
-    limit: optionalInteger(limit, '/limit', 1, SCHEDULE_PAGE) ?? 100,
+    limit: optionalInteger(limit, '/limit', 1, SCHEDULE_PAGE) ?? DEFAULT_LIMITS.page,
     after: after === undefined ? '' : checkScheduleName(after, '/after'),
     prefix,
   };

@@ -159,6 +159,8 @@ export const ABSENT_WORKERS = 10_000;
 export const LISTED_WORKERS = 1_000;
 /** The most tasks, and the most topics, in the answer of `search`. */
 export const SEARCH_RESULTS = 20;
+/** The `limit` of a request that names none: of a page of any list, of a ranking of topics, and of a search for tasks. */
+export const DEFAULT_LIMITS = { page: 100, ranking: 20, search: 50 } as const;
 /** The length of a payload in a preview. */
 export const PREVIEW_CHARACTERS = 200;
 /** A revoked or expired key stays in the list for this time. */

@@ -1,5 +1,5 @@
 /** Fields and path parameters that several operations share. */
-import { TOPIC_BYTES } from '../../core/bounds.ts';
+import { DEFAULT_LIMITS, TOPIC_BYTES } from '../../core/bounds.ts';
 import { Count, Flag, Nullable, Optional, type Schema, Strict, Text, Within } from './schema.ts';
 
 /** A path parameter. It is also a leading argument of the operation's method. */
@@ -33,10 +33,14 @@ export const KEY_ID = param('id', 'The id of the key, not the key itself.', '4f0
 export const Empty = Strict({});
 export const NoBody = Strict({}, undefined, { examples: [{}] });
 
+/** The field `limit` of a request. */
+export const Limit = (items: string, max: number, fallback: number) =>
+  Optional(Within({ min: 1, max }, `The maximum number of ${items}. Default: ${fallback}.`, fallback));
+
 /** The fields of a request for one page of a list. */
 export const pageRequest = (items: string, max: number, afterLength: number) => ({
   after: Optional(Text('The `after` of the previous page.', { maxLength: afterLength })),
-  limit: Optional(Within({ min: 1, max }, `The maximum number of ${items} on the page. Default: 100.`, 100)),
+  limit: Limit(`${items} on the page`, max, DEFAULT_LIMITS.page),
 });
 
 export const NextPage = Optional(Text('Send this as `after` to get the next page. Absent on the last page.'));

@@ -1,6 +1,6 @@
 /** The schemas of the operators' queries: top topics, dead letters, workers, cursors and blockers. */
-import { PAGE_TASKS } from '../../core/bounds.ts';
-import { lowerBound, OldestReadyMs, PrefixFilter, TaskId } from './common.ts';
+import { DEFAULT_LIMITS, PAGE_TASKS } from '../../core/bounds.ts';
+import { Limit, lowerBound, OldestReadyMs, PrefixFilter, TaskId } from './common.ts';
 import {
   Component,
   Count,
@@ -14,7 +14,6 @@ import {
   Text,
   Time,
   TRAITS,
-  Within,
 } from './schema.ts';
 import { TaskState } from './tasks.ts';
 import { TopicCounts, TopicInfo, topicSummary, WaitingBytes } from './topics.ts';
@@ -74,7 +73,7 @@ export const TopicSort = OneOf(
 export const TopTopicsRequest = Strict({
   prefix: PrefixFilter,
   sort: Optional(TopicSort),
-  limit: Optional(Within({ min: 1, max: 100 }, 'The maximum number of topics. Default: 20.', 20)),
+  limit: Limit('topics', 100, DEFAULT_LIMITS.ranking),
 });
 
 export const RankedTopic = Strict({
@@ -109,7 +108,7 @@ export const TopTopics = Strict({ ...sums, topics: List(RankedTopic) });
 
 export const OverviewRequest = Strict({
   prefix: PrefixFilter,
-  limit: Optional(Within({ min: 1, max: 100 }, 'The maximum number of topics in each order. Default: 20.', 20)),
+  limit: Limit('topics in each order', 100, DEFAULT_LIMITS.ranking),
 });
 
 const Ranking = List(RankedTopic);

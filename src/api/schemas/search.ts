@@ -1,7 +1,7 @@
 /** The schemas of searches across topics. */
-import { MESSAGE_ID_BYTES, TOPIC_BYTES } from '../../core/bounds.ts';
-import { lowerBound, NextPage, PrefixFilter } from './common.ts';
-import { Count, Flag, List, Optional, Strict, Text, Within } from './schema.ts';
+import { DEFAULT_LIMITS, MESSAGE_ID_BYTES, TOPIC_BYTES } from '../../core/bounds.ts';
+import { Limit, lowerBound, NextPage, PrefixFilter } from './common.ts';
+import { Count, Flag, List, Optional, Strict, Text } from './schema.ts';
 import { TaskInfo, taskFilters } from './tasks.ts';
 import { TopicSummary } from './topics.ts';
 
@@ -33,7 +33,7 @@ export const SearchResult = Strict({
 export const FindTasksRequest = Strict({
   prefix: PrefixFilter,
   ...taskFilters,
-  limit: Optional(Within({ min: 1, max: 100 }, 'The maximum number of tasks. Default: 50.', 50)),
+  limit: Limit('tasks', 100, DEFAULT_LIMITS.search),
 });
 
 export const FoundTasks = Strict({
@@ -48,7 +48,7 @@ export const FoundTasks = Strict({
 export const ScanTasksRequest = Strict({
   prefix: PrefixFilter,
   ...taskFilters,
-  limit: Optional(Within({ min: 1, max: 100 }, 'The maximum number of tasks from each server. Default: 50.', 50)),
+  limit: Limit('tasks from each server', 100, DEFAULT_LIMITS.search),
   after: Optional(Text('The `after` of the page before.', { maxLength: 2 * TOPIC_BYTES })),
 });
 

@@ -8,7 +8,7 @@
 import { LIST_ORDERS, type ListRequest, TASK_STATES, type TaskInfo, type TaskPage } from '../../api/queue.ts';
 import { invalidCursor } from '../../api/validate.ts';
 import { parseHistory } from '../../core/attempt-history.ts';
-import { ANSWER_BYTES, DEAD_TIER, PAGE_TASKS, PREVIEW_CHARACTERS, TIERS } from '../../core/bounds.ts';
+import { ANSWER_BYTES, DEAD_TIER, DEFAULT_LIMITS, PAGE_TASKS, PREVIEW_CHARACTERS, TIERS } from '../../core/bounds.ts';
 import { invalid, QueueError } from '../../core/errors.ts';
 import type { Payload } from '../../core/json.ts';
 import { KNOBS } from '../../core/knobs.ts';
@@ -74,7 +74,7 @@ export async function listTasks(engine: Engine, name: string, request: ListReque
   const { state, order = 'oldest' } = request;
   checkState(state);
   if (!LIST_ORDERS.includes(order)) throw invalid('/order', order, `one of ${LIST_ORDERS.join(', ')}`, 'newest');
-  const limit = optionalInteger(request.limit, '/limit', 1, PAGE_TASKS) ?? 100;
+  const limit = optionalInteger(request.limit, '/limit', 1, PAGE_TASKS) ?? DEFAULT_LIMITS.page;
   const start = readCursor(request.after);
   // `execute` waits until all earlier changes are in the store. `readPage` needs that, because it bypasses the cache.
   const topic = await engine.execute(() => existingTopic(engine, name));

@@ -16,7 +16,7 @@ import type {
   WorkerList,
 } from '../../api/queue.ts';
 
-import { LISTED_WORKERS, SEARCH_RESULTS } from '../../core/bounds.ts';
+import { DEFAULT_LIMITS, LISTED_WORKERS, SEARCH_RESULTS } from '../../core/bounds.ts';
 import { compareNames } from '../../core/names.ts';
 import { TOPICS_OF_WORKER } from '../history/activity.ts';
 
@@ -29,7 +29,7 @@ export const sumOf = (all: readonly TopicCounts[]): TopicCounts => {
 };
 
 export function mergeTopicPages(pages: readonly TopicPage[], request: { readonly limit?: number }): TopicPage {
-  const limit = request.limit ?? 100;
+  const limit = request.limit ?? DEFAULT_LIMITS.page;
   const found = pages.flatMap(({ topics }) => topics);
   const topics = found.sort((a, b) => compareNames(a.topic, b.topic)).slice(0, limit);
   const hasMore = found.length > limit || pages.some(({ after }) => after !== undefined);
@@ -56,7 +56,7 @@ export function mergeTopTopics(answers: readonly TopTopics[], { sort = 'ready', 
     answers.flatMap(({ topics }) => topics),
     sort,
   );
-  return { ...mergeSums(answers), topics: topics.slice(0, limit ?? 20) };
+  return { ...mergeSums(answers), topics: topics.slice(0, limit ?? DEFAULT_LIMITS.ranking) };
 }
 
 /** Adds up the totals of `TopTopics` answers that cover different topics. */
@@ -122,7 +122,7 @@ export const mergeSearches = (answers: readonly SearchResult[]): SearchResult =>
 });
 
 export function mergeFoundTasks(answers: readonly FoundTasks[], request: FindTasksRequest): FoundTasks {
-  const limit = request.limit ?? 50;
+  const limit = request.limit ?? DEFAULT_LIMITS.search;
   const tasks = answers.flatMap((answer) => answer.tasks).sort((a, b) => changedAt(b) - changedAt(a));
   return {
     tasks: tasks.slice(0, limit),

@@ -3,9 +3,11 @@
  * every task, page by page. A call of either reads a bounded number of rows and bytes (Q10). See
  * docs/adr/0018-history-and-search.md.
  */
+
 import type { FindTasksRequest, FoundTasks, ScannedTasks, ScanTasksRequest, TaskInfo } from '../../api/queue.ts';
 import { invalidCursor } from '../../api/validate.ts';
 import { mayUse } from '../../core/api-key.ts';
+import { DEFAULT_LIMITS } from '../../core/bounds.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { optionalInteger } from '../../core/numbers.ts';
 import type { Engine } from '../engine.ts';
@@ -38,7 +40,7 @@ class Collector {
 
   constructor(engine: Engine, { state, contains = '', reason, limit }: FindTasksRequest) {
     checkState(state);
-    this.limit = optionalInteger(limit, '/limit', 1, 100) ?? 50;
+    this.limit = optionalInteger(limit, '/limit', 1, 100) ?? DEFAULT_LIMITS.search;
     this.#engine = engine;
     this.#filters = { contains, ...(state !== undefined && { state }), ...(reason !== undefined && { reason }) };
   }

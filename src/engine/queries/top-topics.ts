@@ -7,6 +7,7 @@ import {
   type TopTopics,
   type TopTopicsRequest,
 } from '../../api/queue.ts';
+import { DEFAULT_LIMITS } from '../../core/bounds.ts';
 import { invalid } from '../../core/errors.ts';
 import { optionalInteger } from '../../core/numbers.ts';
 import type { Engine } from '../engine.ts';
@@ -28,7 +29,8 @@ export async function topTopics(
   return { ...ranking.sums, topics: await describeFirst(engine, ranking, sort, shown, only) };
 }
 
-export const checkLimit = (limit: number | undefined): number => optionalInteger(limit, '/limit', 1, RANKED) ?? 20;
+export const checkLimit = (limit: number | undefined): number =>
+  optionalInteger(limit, '/limit', 1, RANKED) ?? DEFAULT_LIMITS.ranking;
 
 /** Describes a ranking's first topics in one sort order, with their counts at the time of the call. */
 export async function describeFirst(

@@ -3,7 +3,7 @@
 import type { BusyTopic, PriorityCursors, TopicCursors, TopicInfo, TopicPage, TopicSummary } from '../../api/queue.ts';
 import type { TierFilter } from '../../api/recent-workers.ts';
 import { invalidCursor } from '../../api/validate.ts';
-import { DEAD_TIER, PAGE_TASKS } from '../../core/bounds.ts';
+import { DEAD_TIER, DEFAULT_LIMITS, PAGE_TASKS } from '../../core/bounds.ts';
 import { invalid, QueueError } from '../../core/errors.ts';
 import { checkTopic, checkTopics, isPrefix } from '../../core/names.ts';
 import { optionalInteger } from '../../core/numbers.ts';
@@ -83,7 +83,7 @@ export async function topics(
   engine: Engine,
   request: { readonly after?: string; readonly limit?: number; readonly prefix?: string },
 ): Promise<TopicPage> {
-  const limit = optionalInteger(request.limit, '/limit', 1, PAGE_TASKS) ?? 100;
+  const limit = optionalInteger(request.limit, '/limit', 1, PAGE_TASKS) ?? DEFAULT_LIMITS.page;
   const { after = '', prefix = '' } = request;
   if (typeof after !== 'string') throw invalidCursor(after);
   if (typeof prefix !== 'string') throw invalid('/prefix', prefix, 'a string', '"crawl/"');

@@ -8,6 +8,7 @@
  *
  * The column `scope` in the table of operations selects the rule for each operation.
  */
+
 import { randomUUID } from 'node:crypto';
 import { enqueueInParts, refusal } from '../../api/enqueue-parts.ts';
 import {
@@ -33,6 +34,7 @@ import type {
   TopicSummary,
 } from '../../api/queue.ts';
 import { mayUse, narrowPrefix } from '../../core/api-key.ts';
+import { DEFAULT_LIMITS } from '../../core/bounds.ts';
 import { ERROR_CODES, QueueError } from '../../core/errors.ts';
 import { parseLeaseToken } from '../../core/lease-token.ts';
 import { checkSelector, checkTopics, isPrefix } from '../../core/names.ts';
@@ -166,7 +168,7 @@ export class ScopedQueue extends QueueBase implements TopicQueue {
     return { ended: foreign.map((leaseId) => ({ leaseId, cause: 'lease-lost' as const, detail })) };
   }
 
-  async #listTopics({ prefix = '', limit = 100, after }: FullArgs<'topics'>[0]): Promise<TopicPage> {
+  async #listTopics({ prefix = '', limit = DEFAULT_LIMITS.page, after }: FullArgs<'topics'>[0]): Promise<TopicPage> {
     const found: TopicSummary[] = [];
     for (const narrowed of narrowPrefix(this.#prefixes, prefix)) {
       // Once the page is full, the call only checks whether a next page exists.
