@@ -1,6 +1,7 @@
 /** A call that spans three owners behaves as on one server, also during a failover. */
 import { describe, expect, test, vi } from 'vitest';
 import type { Queue } from '../../src/api/queue.ts';
+import { Handouts } from '../../src/cluster/handouts.ts';
 import { JSON_DEPTH } from '../../src/core/bounds.ts';
 import { shardOf } from '../../src/core/message-keys.ts';
 import { EventWaits } from '../../src/engine/scheduling/event-waits.ts';
@@ -363,4 +364,21 @@ test('a limit of null means the default, as on one server', () =>
     await failAll(queue);
     expect(await queue.redrive('p/*', { limit: none })).toMatchObject({ redriven: 3 });
     for (const topic of topics) expect(await queue.lease({ topics: [topic], max: none })).toHaveLength(1);
+  }));
+
+test('an owner that cannot encode a lease answer releases its tasks without using an attempt', () =>
+  inCluster(CLUSTER, async ({ queue }) => {
+    const own = await ownTopicOf(queue);
+    const topic = (await topicsOf(queue)).find((one) => one !== own)!;
+    await fill(queue, [topic]);
+    const { add } = Handouts.prototype;
+    const toJSON = vi.fn(() => {
+      throw new RangeError('Invalid string length');
+    });
+    vi.spyOn(Handouts.prototype, 'add').mockImplementationOnce(function (this: Handouts, callId, tasks) {
+      return add.call(this, callId, tasks).map((task) => ({ ...task, toJSON }));
+    });
+    await expect(queue.lease({ topics: [topic], leaseMs: 600_000 })).rejects.toThrow();
+    expect(toJSON).toHaveBeenCalled();
+    expect(await queue.lease({ topics: [topic], waitMs: 5_000 })).toMatchObject([{ attempt: 1 }]);
   }));
