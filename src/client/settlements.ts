@@ -1,4 +1,5 @@
 import type { TaskChange as EncodedChange, SettleItem, SettleRequest } from '../api/queue.ts';
+import { SETTLE_RETRY_MS } from '../core/bounds.ts';
 import { QueueError } from '../core/errors.ts';
 import { checkFields } from '../core/fields.ts';
 import type { Backend } from './backend.ts';
@@ -19,9 +20,6 @@ type Entry = { readonly [K in Kind]: { readonly kind: K; readonly item: Items[K]
 
 /** An upper bound for the encoded size of a settlement, not counting its result, payload, progress or error. */
 const bytesOf = (leaseId: string): number => Buffer.byteLength(leaseId) + 125;
-
-/** How long a settlement is still retried in the background, after its caller has got a transient error. */
-const BACKGROUND_RETRY_MS = 3_600_000;
 
 /** Sends the settlements of a subscriber in batches. Retries are safe, because settlements are idempotent. */
 export class Settlements {
@@ -101,7 +99,7 @@ export class Settlements {
     const answer = send();
     answer.catch((error: unknown) => {
       if (isTransient(error))
-        this.#onBackgroundRetry(this.#connection.call(send, { forMs: BACKGROUND_RETRY_MS, signal: this.#closing }));
+        this.#onBackgroundRetry(this.#connection.call(send, { forMs: SETTLE_RETRY_MS, signal: this.#closing }));
     });
     return answer;
   }

@@ -66,6 +66,8 @@ export const WAIT_MS = 60_000;
 export const BULK_MS = 3_600_000;
 
 export const LEASE_MS = { min: 100, max: 12 * 3_600_000 } as const;
+/** How long a client retries a settlement. A restarted server, or a new owner, waits for no lease that is overdue by more. */
+export const SETTLE_RETRY_MS = 3_600_000;
 export const RUN_MS = { min: LEASE_MS.min, max: 3650 * 86_400_000 } as const;
 export const MAX_ATTEMPTS = { min: 1, max: 1_000 } as const;
 export const DELAY_MS = { max: 366 * 86_400_000 } as const;

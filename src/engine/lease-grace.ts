@@ -5,6 +5,7 @@
 
 import { LRUCache } from 'lru-cache';
 import type { Environment } from '../api/environment.ts';
+import { SETTLE_RETRY_MS } from '../core/bounds.ts';
 import { KNOBS } from '../core/knobs.ts';
 import type { LeaseToken } from '../core/lease-token.ts';
 import type { TaskRow } from '../storage/tables.ts';
@@ -63,9 +64,14 @@ export class LeaseGrace {
   /** The time before which the lease of a task does not run out. */
   until(shard: number, row: TaskRow, workingSeconds = WORKING_SECONDS): number {
     const takenAt = this.#takenAt.get(shard) ?? NEVER;
-    const outageAt = this.#commits.isLate ? this.#env.now() : this.#outageAt;
-    const couldExtend = Math.max(dueTime(row) ?? NEVER, takenAt) < this.#workedAt.at(-workingSeconds)!;
+    const dueAt = dueTime(row) ?? NEVER;
     const refusedAt = this.#refusedAt.peek(`${row.leaseId}.${row.topic}`) ?? this.#evictedAt.get(row.topic) ?? NEVER;
+    // No owner knows how much grace the earlier owners gave. So without this limit, a lease would never run out while
+    // its shard moves, or its server restarts, every few seconds.
+    const isAbandoned = dueAt + SETTLE_RETRY_MS < Math.max(takenAt, this.#restartedAt);
+    if (isAbandoned) return refusedAt + LEASE_GRACE_MS;
+    const outageAt = this.#commits.isLate ? this.#env.now() : this.#outageAt;
+    const couldExtend = Math.max(dueAt, takenAt) < this.#workedAt.at(-workingSeconds)!;
     const restartedAt = row.leasedAt !== null && row.leasedAt < this.#restartedAt ? this.#restartedAt : NEVER;
     return Math.max(restartedAt, takenAt, refusedAt, couldExtend ? NEVER : outageAt) + LEASE_GRACE_MS;
   }

@@ -4,7 +4,7 @@ import { shardOf } from '../../src/core/message-keys.ts';
 import { wideTableOf } from '../../src/storage/cassandra/wide-tables.ts';
 import { inCluster, type Story } from './story.ts';
 import { tokenOfRow } from './wide-column/memory-database.ts';
-import { LEASE_GRACE_MS } from './world/deployment.ts';
+import { ABANDONED_MS, LEASE_GRACE_MS } from './world/deployment.ts';
 
 const SHARDS = 4;
 const TOPICS = Array.from({ length: 20 }, (_, index) => `t${index}`);
@@ -48,6 +48,23 @@ test('a lease runs out while other shards keep moving', () =>
       await servers.stop(servers.running[1]!, { isReplaced: false });
     }
   }));
+
+test.each([
+  ['lasts if it is overdue by less than an hour', ABANDONED_MS - 60_000, 1],
+  ['runs out if it is overdue by more', ABANDONED_MS + 60_000, 0],
+])('on servers that live only for seconds, a lease %s', (_, pauseMs, leased) =>
+  inCluster({ servers: 1, shards: SHARDS, timeScale: 1_000 }, async ({ queue, loop, servers }) => {
+    await queue.enqueue(TOPIC, { payload: 1 });
+    await queue.lease({ leaseMs: 1_000 });
+    for (let life = 0; life < 3; life++) {
+      await servers.stopAll();
+      await loop.sleep(pauseMs / 3);
+      await servers.start(1);
+      await loop.sleep(2_000);
+    }
+    expect((await servers.direct((queue) => queue.topic(TOPIC))).counts.leased).toBe(leased);
+  }),
+);
 
 test('a lease runs out on a store whose commits are always late', () =>
   expectLeaseTo('run out', async ({ loop, running, cassandra }) => {

@@ -1,11 +1,12 @@
 /**
- * Checks the lease grace: no lease runs out within `LEASE_GRACE_MS` after its shard has moved. Both times come from the
- * new owner's clock, which never goes back. So the check needs no tolerance.
+ * Checks the lease grace: no lease runs out within `LEASE_GRACE_MS` after its shard has moved, unless it is overdue
+ * by `ABANDONED_MS`. The move and the end are read from the new owner's clock, which never goes back. So the check needs
+ * no tolerance.
  */
 import { parseHistory } from '../../../src/core/attempt-history.ts';
 import type { Change } from '../../../src/storage/store.ts';
 import { shardOfRow } from '../../../src/storage/tables.ts';
-import { LEASE_GRACE_MS } from '../world/deployment.ts';
+import { ABANDONED_MS, LEASE_GRACE_MS } from '../world/deployment.ts';
 import type { ServerProcess } from '../world/server-process.ts';
 
 export class GraceChecker {
@@ -27,13 +28,13 @@ export class GraceChecker {
   committed(owner: ServerProcess, changes: readonly Change[]): void {
     const tasks = changes.filter((change) => change.table === 'task' || change.table === 'delayed');
     // Finds leases by uid, because a task can get a new row when its lease runs out.
-    const leasedAt = new Map(
-      tasks.flatMap(({ before }) => (before?.status === 'leased' ? [[before.uid, before.leasedAt]] : [])),
-    );
+    const leased = new Map(tasks.flatMap(({ before }) => (before?.status === 'leased' ? [[before.uid, before]] : [])));
     for (const { after: row } of tasks) {
-      if (row === null || !leasedAt.has(row.uid)) continue;
+      const lease = row && leased.get(row.uid);
+      if (!lease) continue;
       const last = parseHistory(row.history).at(-1);
-      if (last?.outcome !== 'lapsed' || last.leasedAt !== leasedAt.get(row.uid)) continue;
+      if (last?.outcome !== 'lapsed' || last.leasedAt !== lease.leasedAt) continue;
+      if (last.endedAt > lease.leaseUntil! + ABANDONED_MS) continue;
       const ms = last.endedAt - this.#movedAt.get(shardOfRow('task', row, this.#shards))!.get(owner)!;
       if (ms >= LEASE_GRACE_MS) continue;
       this.violations.push(`grace: a lease of ${row.uid} in ${row.topic} ran out ${ms} ms after its shard had moved`);

@@ -36,6 +36,8 @@ export const DAY_MS = 86_400_000;
 export const RETENTION_MS = 300_000;
 /** A new owner of a shard expires no lease for this long. */
 export const LEASE_GRACE_MS = 10_000;
+/** A new owner gives no grace to a lease that is overdue by more than this. */
+export const ABANDONED_MS = 3_600_000;
 /**
  * How far the servers' clocks may differ. `checkRecovery` allows more if the clocks of all database nodes have jumped,
  * because servers follow such a jump. A server treats an error above two seconds as a jump (`database-clock.ts`).
