@@ -98,17 +98,17 @@ export class ShardManager {
     this.#warn = throttledWarnings(log, env.monotonic);
     this.#mover = new ShardMover(context, this.#warn);
     this.#allOwnedAt = env.monotonic();
-    const every = (pauseMs: number, action: string, step: () => Promise<unknown>): Service =>
-      new PeriodicJob({ pauseMs, action, step }, env, (fields, line) =>
+    const every = (pauseMs: number, action: string, step: () => Promise<unknown>, firstPauseMs = pauseMs): Service =>
+      new PeriodicJob({ pauseMs, firstPauseMs, action, step }, env, (fields, line) =>
         this.#fail((fields as { err: unknown }).err, line),
       );
+    const cleanUp = () => store.shardTable.cleanUp(this.#presumedDead);
     this.#services = {
       heartbeat: every(KNOBS.heartbeatMs, 'commit a heartbeat', () => context.heartbeat(KNOBS.heartbeatMs)),
       // The step does not wait for the answers, so a frozen peer does not delay the pings to the others.
       pinger: every(KNOBS.pingMs, 'ping the peers', async () => void this.links.pingAll()),
-      journalCleaner: every(KNOBS.journalCleanerMs, 'delete the journals of former servers', () =>
-        store.shardTable.cleanUp(this.#presumedDead),
-      ),
+      // Also runs at the start. Otherwise programs that live only for seconds would pile up their journals.
+      journalCleaner: every(KNOBS.journalCleanerMs, 'delete the journals of former servers', cleanUp, 0),
     };
     const job = (run: () => Promise<void>, line: string) =>
       new TriggeredJob(env, run, (error) => this.#fail(error, line));

@@ -102,7 +102,7 @@ export class TimerReader {
       isBehind: true,
       hasProgress: false,
     };
-    this.#shards.set(shard, { ...timers, fired: new Set(), storedAt: this.#engine.env.monotonic() });
+    this.#shards.set(shard, { ...timers, fired: new Set(), storedAt: Number.NEGATIVE_INFINITY });
   }
 
   leave(shard: number): void {
