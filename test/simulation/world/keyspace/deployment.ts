@@ -8,7 +8,7 @@ import { throttledWarnings } from '../../../../src/core/throttled-warnings.ts';
 import type { AuditableStore } from '../../../../src/storage/auditable-store.ts';
 import { type Keyspace, startKeyspace } from '../../../../src/storage/cassandra/keyspace.ts';
 import { takeKeyspace } from '../../../../src/storage/cassandra/open-store.ts';
-import { ACTIVE, JOURNAL, WAKE, wideTableOf } from '../../../../src/storage/cassandra/wide-tables.ts';
+import { ACTIVE, JOURNAL, SERVER, WAKE, wideTableOf } from '../../../../src/storage/cassandra/wide-tables.ts';
 import { MemoryStore } from '../../../../src/storage/memory.ts';
 import { auditStore as auditTables } from '../../../engine/support/audit.ts';
 import type { AnyCall, UnansweredRpc, UnseenLease } from '../../history.ts';
@@ -104,7 +104,7 @@ export class KeyspaceDeployment implements Deployment {
     // A replacement often gets the address of a server that has died.
     const addresses = [1, 2, 3, process.id + 3].map((host) => `http://10.0.0.${host}`);
     const address = random.pick(addresses.filter((one) => !this.network.isInUse(one)));
-    this.network.listen(address, process, queue.peers);
+    this.network.listen(address, process, queue.peers, log);
     process.onExit((how) => this.network.close(process, how === 'power cut'));
     void queue.reachableAt(address);
     return queue;
@@ -234,6 +234,7 @@ export class KeyspaceDeployment implements Deployment {
     // knobs, waiting for the cleaner would take too many simulation steps.
     const { journalCleanerMs, timerPeriodMs } = this.#context.scenario.knobs;
     const isCleanerFast = journalCleanerMs !== undefined && timerPeriodMs === undefined;
+    const journals = new Set(data.rowsOf(JOURNAL).map(({ server }) => server));
     const kinds = {
       'the timer index has a partition that its reader has passed': data
         .rowsOf(WAKE)
@@ -241,6 +242,8 @@ export class KeyspaceDeployment implements Deployment {
           ({ shard, period }) =>
             ((period as number) + 1) * KNOBS.timerPeriodMs <= (timersFrom.get(shard!) ?? Number.POSITIVE_INFINITY),
         ),
+      "a server's row has outlived its journal":
+        isCleanerFast && data.rowsOf(SERVER).some(({ server }) => !journals.has(server)),
       'a journal remains two days after its last commit':
         isCleanerFast &&
         data

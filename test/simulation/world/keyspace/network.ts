@@ -1,6 +1,6 @@
 /** The simulated network between servers. It carries their RPCs over links that can be slow, silent or refusing. */
 
-import { silentLogger } from '../../../../src/api/logger.ts';
+import type { QueueLogger } from '../../../../src/api/logger.ts';
 import { respond } from '../../../../src/cluster/embedded-rpc-server.ts';
 import {
   type PeerRequest,
@@ -31,6 +31,7 @@ const BACK_OFF_MS = 10_000;
 interface Listener {
   readonly process: ServerProcess;
   readonly answers: PeerAnswers;
+  readonly log: QueueLogger;
 }
 
 /** One RPC that has not ended for its caller. */
@@ -66,9 +67,9 @@ export class Network {
     this.#random = random;
   }
 
-  listen(address: string, process: ServerProcess, answers: PeerAnswers): void {
+  listen(address: string, process: ServerProcess, answers: PeerAnswers, log: QueueLogger): void {
     this.#blackHoles.delete(address);
-    this.#listeners.set(address, { process, answers });
+    this.#listeners.set(address, { process, answers, log });
   }
 
   isInUse(address: string): boolean {
@@ -119,7 +120,7 @@ export class Network {
         this.#exchanges.add(connecting);
         return signal.addEventListener('abort', reset);
       }
-      const { process: to, answers } = listener;
+      const { process: to, answers, log } = listener;
       if (this.#faults.get(linkOf(from, to)) === 'refused') return fail(false);
       const closed = new AbortController();
       const exchange = {
@@ -136,7 +137,7 @@ export class Network {
       this.#carry(exchange, to, async () => {
         const call = { method, secret: peer.secret, readBody: async () => body, signal: closed.signal };
         // `serve` counts calls in progress. Skips it for `ready`, a long poll that would keep `Servers.idle` false.
-        const answer = () => respond(answers, call, silentLogger.warn);
+        const answer = () => respond(answers, call, log.warn);
         const response = await (method === 'ready' ? answer() : to.serve(answer));
         if (method !== 'ping')
           this.#trace(() => `server ${to.id}: answers ${from.id} ${method} ${body} → ${response.body}`);
