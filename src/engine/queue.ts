@@ -179,9 +179,11 @@ export class EngineQueue extends QueueBase implements Queue {
   /**
    * Stops serving the topics of some shards, after sending their last changes to the store.
    * @param release makes the store give up those shards
+   * @throws StoreUnavailableError if a rollback is pending. It needs the cached rows that a hand-over would evict
    */
   releaseShards<T>(release: () => T): T {
     this.#engine.commits.flush();
+    if (this.#engine.state.hasChanges) throw new StoreUnavailableError('the store has just refused a commit');
     const left = release();
     this.#engine.handOver();
     this.#events.interrupt();

@@ -1,15 +1,18 @@
 /** A shard goes to another server and returns, while a read or a write is under way. No task is missed or damaged. */
 import { expect, test, vi } from 'vitest';
 import { shardOf } from '../../src/core/message-keys.ts';
+import { GroupCommit } from '../../src/engine/group-commit.ts';
+import { EngineQueue } from '../../src/engine/queue.ts';
 import { StepScheduler } from '../../src/engine/scheduling/step-scheduler.ts';
 import { deferred } from '../../src/engine/util/deferred.ts';
+import { DatabaseClock } from '../../src/storage/cassandra/database-clock.ts';
 import { CassandraStore } from '../../src/storage/cassandra/store.ts';
 import { TableReader } from '../../src/storage/cassandra/table-reader.ts';
 import { TableWriter } from '../../src/storage/cassandra/table-writer.ts';
-import { PartitionTimeoutError } from '../../src/storage/store.ts';
+import { PartitionTimeoutError, StoreUnavailableError } from '../../src/storage/store.ts';
 import { LOST_CONTENT } from '../../src/storage/tables.ts';
 import { fill, namesOf } from '../engine/support/parking.ts';
-import { inCluster } from './story.ts';
+import { inCluster, ROOMY } from './story.ts';
 import { setKnobs } from './world/knobs.ts';
 import type { Servers } from './world/servers.ts';
 
@@ -192,5 +195,28 @@ test('a settle call whose topic moves between two steps repeats only the reports
       secondStep.resolve();
       expect((await settling).release).toMatchObject([{ ok: true }, { ok: true }]);
     });
+  });
+});
+
+test('a hand-over between the refusal of a commit and its rollback loses no task', () => {
+  const heartbeats = vi.spyOn(EngineQueue.prototype, 'heartbeat');
+  const commits = vi.spyOn(GroupCommit.prototype, 'heartbeat');
+  return inCluster({ ...ROOMY, servers: 1, shards: 2, knobs: {} }, async ({ queue, loop }) => {
+    await queue.configure('t', { maxAttempts: 3 });
+    await loop.sleep(3_000);
+    const engine = heartbeats.mock.contexts.at(-1) as EngineQueue;
+    const task = { payload: 1, messageId: 'm' };
+    // Caches that the message id is free, so that the enqueue below is decided at once.
+    await expect(queue.taskByMessageId('t', 'm')).rejects.toThrow();
+    const configuring = engine.configure('t', { maxAttempts: 4 });
+    vi.spyOn(DatabaseClock.prototype, 'vouch').mockReturnValueOnce(false);
+    (commits.mock.contexts.at(-1) as GroupCommit).sendNow();
+    const refused = Promise.allSettled([configuring, engine.enqueue('t', task)]);
+    expect(() => engine.releaseShards(() => [])).toThrow(StoreUnavailableError);
+    expect(await refused).toMatchObject([{ status: 'rejected' }, { status: 'rejected' }]);
+
+    engine.releaseShards(() => []);
+    await queue.enqueue('t', task);
+    expect(await queue.lease({ waitMs: 5_000 })).toHaveLength(1);
   });
 });
