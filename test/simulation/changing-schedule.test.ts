@@ -2,6 +2,8 @@
 import { expect, test, vi } from 'vitest';
 import { Peers } from '../../src/cluster/peer-client.ts';
 import { QueueError } from '../../src/core/errors.ts';
+import { EngineQueue } from '../../src/engine/queue.ts';
+import { CassandraStore } from '../../src/storage/cassandra/store.ts';
 import { JOURNAL, wideTableOf } from '../../src/storage/cassandra/wide-tables.ts';
 import { StoreUnavailableError } from '../../src/storage/store.ts';
 import { inCluster } from './story.ts';
@@ -115,4 +117,20 @@ test("a schedule catches up although its due firings exceed the body limit of th
     await loop.sleep(60_000);
     expect(refusals).toBeGreaterThan(0);
     for (const topic of topics) expect((await queue.topic(topic)).counts.ready).toBe(16);
+  }));
+
+test('a schedule that catches up in halves retries the half that a full store has refused', () =>
+  inCluster({ servers: 1, shards: 2, timeScale: 1_000, knobs: {} }, async ({ queue, loop, servers }) => {
+    await queue.setSchedule('s', { topic: 't', pattern: '0 * * * *', payload: 1, catchUpMs: 86_400_000 });
+    await servers.stopAll();
+    await loop.sleep(4 * 3_600_000);
+    const { enqueue } = EngineQueue.prototype;
+    vi.spyOn(EngineQueue.prototype, 'enqueue').mockImplementation(function (this: EngineQueue, ...args) {
+      const isTooLarge = Array.isArray(args[1]) && args[1].length > 2;
+      return isTooLarge ? Promise.reject(new QueueError('body-too-large')) : enqueue.apply(this, args);
+    });
+    vi.spyOn(CassandraStore.prototype, 'isFull').mockReturnValueOnce(true);
+    await servers.start(1);
+    await loop.sleep(20_000);
+    expect(await servers.direct((queue) => queue.schedule('s'))).toMatchObject({ fired: 4, missed: 0 });
   }));

@@ -195,10 +195,10 @@ async function fireLocked(engine: Engine, name: string, log: QueueLogger): Promi
       log.warn({ schedule: name, code: refused.code }, 'refused to enqueue the task of a schedule');
     }
     const retryReason = refused === undefined ? null : reasonToRetry(refused, row, due.times[0]! < now - RETRY_MS);
-    const lastAccepted = answers.findLastIndex(({ id }) => id !== null);
-    if (retryReason !== null && lastAccepted === -1) return postpone(engine, row, retryReason);
-    // Before a retry, records the accepted firings. Otherwise a change of the topic would enqueue them a second time.
-    const results = retryReason === null ? answers : answers.slice(0, lastAccepted + 1);
+    // Before a retry, records the firings before the refused one. Otherwise a change of the topic would enqueue them a
+    // second time.
+    const results = retryReason === null ? answers : answers.slice(0, answers.indexOf(refused!));
+    if (retryReason !== null && results.length === 0) return postpone(engine, row, retryReason);
     const missed = due.missed + results.filter(({ id }) => id === null).length;
     const fired = await engine.execute(() => {
       // If the schedule has changed meanwhile, the loop runs again. Message ids deduplicate the repeated firings.
