@@ -192,7 +192,7 @@ function cursorsText({ topic, priorities, scanner }: TopicCursors, settings: Top
   const label = (tier: number | 'dead'): string => (tier === 'dead' ? tier : prioritiesOf(tier, settings));
   const rows = table(
     {
-      nothing: `${safeText(topic)} has no tasks.`,
+      nothing: `${safeText(topic)} has no cursors yet. A delayed task enters a log when it is due.`,
       heads: ['priority', 'next', 'scan', 'completion', 'trimmed', 'lag', 'ready', 'in flight', 'oldest', 'segments'],
       rows: priorities.map((tier) => [
         label(tier.priority),
