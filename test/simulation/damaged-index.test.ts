@@ -1,14 +1,20 @@
 /** The owner corrects what leads to tasks on Cassandra, after the tables have lost a write. */
-import { expect, test } from 'vitest';
+import { describe, expect, test, vi } from 'vitest';
 import type { Mutation } from '../../src/storage/cassandra/wide-column.ts';
 import { ACTIVE, wideTableOf } from '../../src/storage/cassandra/wide-tables.ts';
 import { DELAYED_TIER } from '../../src/storage/tables.ts';
 import { fill, namesOf } from '../engine/support/parking.ts';
+import { ackAll } from '../support/queue.ts';
 import { times } from '../support/times.ts';
-import { inCluster, ROOMY } from './story.ts';
+import { inCluster, ROOMY, type Story } from './story.ts';
 
 const RETENTION_MS = 300_000;
 const CLUSTER = { servers: 1, shards: 2, timeScale: 1_000, ...ROOMY };
+/** The scanner passes every few seconds. No row stays cached, so the server soon reads what the tables have. */
+const SCANNED = {
+  ...CLUSTER,
+  budgets: { ...ROOMY.budgets, cacheBytes: 0, scanner: { intervalMs: 5_000, rowsPerSecond: 100_000 } },
+};
 
 test.each([
   ['the warm-up', CLUSTER],
@@ -62,3 +68,56 @@ test('the scanner finds a hidden delayed task behind the markers of many deleted
     expect(servers.violations.splice(0)).toEqual([expect.stringContaining('the due time of delayed tasks')]);
   });
 });
+
+describe('the row of a cancelled delayed task comes back', () => {
+  /** Cancels a task that is due before another one, restores its row after `afterMs`, and lets both fall due. */
+  const withRevivedRow = (afterMs: number, check: Story) =>
+    inCluster(SCANNED, async (cluster) => {
+      const { queue, loop, data, cassandra } = cluster;
+      const table = wideTableOf('delayed');
+      const { id } = await queue.enqueue('t', { payload: 'cancelled', delayMs: 20_000 });
+      await queue.enqueue('t', { payload: 'kept', delayMs: 200_000 });
+      await loop.sleep(3_000);
+      const cells = data.rowsOf(table).find(({ payload }) => payload === '"cancelled"')!;
+      await queue.cancel('t', id!);
+      await loop.sleep(afterMs);
+      data.write([{ kind: 'put', table, cells, time: (cassandra.now() - 1) * 1_000 }]);
+      await loop.sleep(200_000);
+      await check(cluster);
+    });
+
+  test('behind the timer: the scanner leaves it there', () =>
+    withRevivedRow(60_000, async ({ queue }) => {
+      expect(await queue.lease({ max: 10 })).toMatchObject([{ payload: 'kept' }]);
+    }));
+
+  test('before it is due: the topic is quarantined, instead of losing the other task', () =>
+    withRevivedRow(8_000, async ({ servers }) => {
+      expect(servers.violations.splice(0)[0]).toContain('more than the 1 counted delayed tasks');
+    }));
+});
+
+test.each(['lease', 'ack'])('losing the write of one %s ends in a quarantine, which counts as no repair', (lost) =>
+  inCluster(SCANNED, async ({ queue, loop, servers, data }) => {
+    const write = data.write.bind(data);
+    const losingTasks = async (call: () => Promise<unknown>): Promise<void> => {
+      await loop.sleep(6_000);
+      const spy = vi.spyOn(data, 'write').mockImplementation((all, ...rest) => {
+        const kept = all.filter(({ table }) => table !== wideTableOf('task'));
+        return kept.length === 0 || write(kept, ...rest);
+      });
+      await call();
+      await loop.sleep(6_000);
+      spy.mockRestore();
+    };
+    await fill(queue, ['t'], 2);
+    if (lost === 'lease') await losingTasks(() => queue.lease({ leaseMs: 30_000 }));
+    else {
+      await queue.lease({ leaseMs: 600_000 });
+      const tasks = await queue.lease({ leaseMs: 30_000 });
+      await losingTasks(() => ackAll(queue, tasks));
+    }
+    await loop.sleep(200_000);
+    expect(servers.violations.splice(0)).toEqual([expect.stringMatching(/^quarantine/)]);
+  }),
+);

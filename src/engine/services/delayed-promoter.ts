@@ -3,6 +3,7 @@ import { DELAYED_TIER, type KeyOf } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
 import { type DelayedRun, nextTick } from '../scheduling/scheduler.ts';
 import { forAll } from '../state/cache-miss.ts';
+import { invariant } from '../state/invariants.ts';
 import { cancelPurged, move, tierIn } from '../state/transitions.ts';
 
 /**
@@ -45,6 +46,7 @@ async function promotePage(engine: Engine, topic: string, run: DelayedRun): Prom
     if (state.topics.get(topic) !== log.topic || scheduler.waiters.isStopped) return null;
     const now = env.now();
     const left = state.all('delayed', page.keys);
+    invariant(left.length <= log.delayed, { topic }, `it has more than the ${log.delayed} counted delayed tasks`);
     const due = left.filter(({ dueAt }) => dueAt <= now);
     forAll(due, (row) => {
       if (row.era < state.topic(topic).era) cancelPurged(state, row, now);

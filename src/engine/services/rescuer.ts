@@ -7,15 +7,16 @@
  * Correct code never needs a repair. The server logs and counts each repair, and the simulator treats it as a failure.
  */
 
-import { PartitionUnavailableError } from '../../storage/store.ts';
+import { PartitionUnavailableError, StoreDamagedError } from '../../storage/store.ts';
 import { DELAYED_TIER, type KeyOf, shardOfRow, type TaskRow } from '../../storage/tables.ts';
 import { SCANNER_WORKING_SECONDS } from '../lease-grace.ts';
 import { ignoreDamage, withTopics } from '../parking/with-topics.ts';
 import { isBeforeWakeUp, isOverdue, type Suspect, type Symptom } from '../scanner-messages.ts';
 import type { SystemTimer } from '../scheduling/timer-queue.ts';
 import { advanceCursors } from '../state/checkpoints.ts';
+import { invariant } from '../state/invariants.ts';
 import { inSteps, largeBytesAt } from '../state/steps.ts';
-import { dueTime, isOpen, isSettled } from '../state/task-row.ts';
+import { dueTime, isOpen } from '../state/task-row.ts';
 import type { Log, Topic } from '../state/topic.ts';
 import { toQueueError } from '../store-errors.ts';
 import { loadIsolated } from '../unavailable-topics.ts';
@@ -27,6 +28,8 @@ import type { ServiceContext } from './service.ts';
 
 /** The pause before a symptom is checked again. It exceeds one second, which timers may need to notice a clock jump. */
 const CONFIRM_MS = 3_000;
+
+const SURPLUS_ROWS = 'found more delayed tasks than the checkpoint counts; skipped the overdue ones. Run ebbmark audit';
 
 /** The services to which the rescuer hands overdue work. */
 type Jobs = Readonly<
@@ -63,29 +66,34 @@ export class Rescuer {
     await sleep(CONFIRM_MS);
     for (const [name, { kind, topic, what, evidence, repair }] of await this.#examine(suspects, schedules)) {
       if (!first.get(name)?.evidence.every((value, index) => value === evidence[index])) continue;
-      if ((await Promise.resolve(repair()).catch(this.#skipUnavailable)) === false) continue;
+      if ((await Promise.resolve(repair()).catch(this.#skipUnreadable)) === false) continue;
+      // Counts no repair if it has ended in a quarantine, which has its own log message and alert.
+      if (engine.state.topics.get(topic)?.damage) continue;
       // Restarts the system timer behind each timer queue, because losing one may have caused this fault.
       for (const [, timer] of this.#systemTimers) timer.rearm();
       warn({ topic, repair: kind, what }, 'repaired a fault that the completion scanner found; please report this bug');
-      await countRepair(engine, kind).catch(this.#skipUnavailable);
+      await countRepair(engine, kind).catch(this.#skipUnreadable);
     }
   }
 
-  /** Returns all symptoms (signs of overdue work), keyed by topic and description. Skips unavailable topics. */
+  /** Returns all symptoms (signs of overdue work), keyed by topic and description. Skips unreadable topics. */
   async #examine(suspects: readonly Suspect[], schedules: readonly string[]): Promise<ReadonlyMap<string, Symptom>> {
     const found = new Map<string, Symptom>();
     const examine = async (some: readonly Suspect[]): Promise<void> => {
       for (const symptom of await this.#symptomsOf(some)) found.set(`${symptom.what}\n${symptom.topic}`, symptom);
     };
-    await loadIsolated(suspects, ({ topic }) => topic, examine).catch(this.#skipUnavailable);
+    await loadIsolated(suspects, ({ topic }) => topic, examine).catch(this.#skipUnreadable);
     for (const symptom of [...this.#systemTimerSymptoms(), ...this.#scheduleSymptoms(schedules)])
       found.set(symptom.what, symptom);
     return found;
   }
 
-  readonly #skipUnavailable = (error: unknown): false => {
-    if (!(error instanceof PartitionUnavailableError)) throw error;
-    this.#context.warn({ err: toQueueError(error) }, 'failed to scan an unavailable topic; will retry');
+  readonly #skipUnreadable = (error: unknown): false => {
+    const { warn } = this.#context;
+    if (error instanceof StoreDamagedError) warn({ err: error }, 'failed to scan a damaged topic; skipped it');
+    else if (error instanceof PartitionUnavailableError)
+      warn({ err: toQueueError(error) }, 'failed to scan an unavailable topic; will retry');
+    else throw error;
     return false;
   };
 
@@ -243,7 +251,10 @@ export class Rescuer {
     return [{ kind: 'stalledTasks', topic: topic.name, what: `the retries of tier ${tier}`, evidence: [open], repair }];
   }
 
-  /** Finds a completion cursor that points at a settled task. */
+  /**
+   * Finds a completion cursor that points at no open task. If the log still counts that task as open, the store has
+   * lost a write, and the repair quarantines the topic.
+   */
   async #cursorSymptoms(log: Log): Promise<readonly Symptom[]> {
     const { engine } = this.#context;
     const { state, scheduler, env } = engine;
@@ -251,12 +262,14 @@ export class Rescuer {
     const isStuck = (): boolean => {
       if (!topic.isServed || log.completionCursor !== id || id === log.scanCursor) return false;
       const row = state.get('task', { topic: topic.name, tier, id });
-      return row === null || isSettled(row);
+      return row === null || !isOpen(row);
     };
-    const advance = (): void => {
-      if (!isStuck()) return;
+    const advance = (): boolean => {
+      if (!isStuck()) return false;
       advanceCursors(state, log);
+      invariant(log.completionCursor > id, { topic: topic.name }, `the open task ${tier}.${id} has no open row`);
       scheduler.retention.mark(log, env.now());
+      return true;
     };
     if (!(await engine.step(topic.name, isStuck))) return [];
     const what = `the completion cursor of tier ${tier}`;
@@ -265,7 +278,7 @@ export class Rescuer {
         kind: 'completionCursors',
         topic: topic.name,
         what,
-        evidence: [log, id],
+        evidence: [id],
         repair: () => engine.step(topic.name, advance),
       },
     ];
@@ -276,23 +289,47 @@ export class Rescuer {
    * read at `wakeAt`, so it would miss the task.
    */
   async #hiddenSymptoms(key: KeyOf<'delayed'>): Promise<readonly Symptom[]> {
-    const { engine } = this.#context;
+    const { engine, warn } = this.#context;
     const { state, scheduler } = engine;
     const hidingLog = (): Log | null => {
       const log = state.topic(key.topic).log(DELAYED_TIER);
       return log.topic.damage === null && isBeforeWakeUp(key, log) && state.get('delayed', key) !== null ? log : null;
     };
-    const reveal = (): void => {
-      const log = hidingLog();
-      if (log === null) return;
-      state.edit(log).wakeAt = key.dueAt;
-      state.undo.afterDecision(() => scheduler.addDelayed(log.topic, key.dueAt));
+    const repair = async (): Promise<boolean> => {
+      const before = await engine.step(key.topic, hidingLog);
+      if (before === null) return false;
+      const { version } = before;
+      const stored = await this.#countDelayed(before);
+      return engine.step(key.topic, () => {
+        const log = hidingLog();
+        // The count is exact only if the log has not changed meanwhile. Otherwise the next pass tries again.
+        if (log?.version !== version || state.changedTopics.has(log.topic)) return false;
+        // A surplus row may be that of an ended task, whose deletion the store has lost. That task must not run.
+        if (stored > log.delayed) {
+          state.undo.afterDecision(() => warn({ topic: key.topic, stored, counted: log.delayed }, SURPLUS_ROWS));
+          return false;
+        }
+        state.edit(log).wakeAt = key.dueAt;
+        state.undo.afterDecision(() => scheduler.addDelayed(log.topic, key.dueAt));
+        return true;
+      });
     };
     if (!(await engine.step(key.topic, hidingLog).catch(ignoreDamage))) return [];
     const what = 'the due time of delayed tasks';
-    return [
-      { kind: 'timers', topic: key.topic, what, evidence: [key.uid], repair: () => engine.step(key.topic, reveal) },
-    ];
+    return [{ kind: 'timers', topic: key.topic, what, evidence: [key.uid], repair }];
+  }
+
+  /** Counts the stored rows of a log of delayed tasks. It gives up if the log changes. */
+  async #countDelayed(log: Log): Promise<number> {
+    const { loader, steps } = this.#context.engine;
+    const { version, topic } = log;
+    let [count, from]: [number, KeyOf<'delayed'> | null] = [0, { topic: topic.name, dueAt: 0, uid: '' }];
+    while (from !== null && log.version === version) {
+      const { keys, next } = await loader.readDelayedKeys(log, from);
+      [count, from] = [count + keys.length, next];
+      await steps.turn();
+    }
+    return count;
   }
 
   /** Finds open tasks whose deadline the lease reaper has missed. The repair re-enqueues them, or ends expired ones. */
