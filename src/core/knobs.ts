@@ -335,6 +335,8 @@ export const KNOBS = {
   concurrentReads: 256,
   /** The maximum number of rows that concurrent reads ask for. */
   concurrentRows: 4_000,
+  /** A read of up to this many rows does not count for `concurrentRows`, so it never waits behind long ones. */
+  shortReadRows: 16,
   /** The page size for reads of tasks. Kept low, because each row can hold a chunk of large content. */
   pageRows: 100,
   /** The page size for scans of a whole table. */

@@ -16,8 +16,6 @@ import { StoreUnavailableError } from '../store.ts';
  */
 const MAX_WAIT_MS = 10_000;
 
-/** A read of up to this many rows does not count for `KNOBS.concurrentRows`, so it never waits behind long ones. */
-const FEW_ROWS = 16;
 /** A running read stops counting for `KNOBS.concurrentRows` after this time, so hanging reads cannot block others. */
 const SILENT_MS = 1_000;
 
@@ -39,9 +37,10 @@ export class ReadScheduler {
   async run<T>(name: string, read: () => Promise<T>, rows = 1): Promise<T> {
     const { monotonic } = this.#runtime;
     const queuedAt = monotonic();
-    const room = rows > FEW_ROWS ? this.#rows.reserve(name, rows) : null;
+    const isLong = rows > KNOBS.shortReadRows;
+    const room = isLong ? this.#rows.reserve(name, rows) : null;
     if (room !== null) await room;
-    const releaseRows = rows > FEW_ROWS ? this.#releaseLater(rows) : null;
+    const releaseRows = isLong ? this.#releaseLater(rows) : null;
     try {
       return await this.#slots.run(name, () => {
         if (monotonic() - queuedAt <= MAX_WAIT_MS) return read();

@@ -133,6 +133,7 @@ const SMALL: Readonly<Record<keyof Knobs, readonly number[]>> = {
   giveUpMs: [0, 500],
   jobSlots: [3, 8],
   scanSliceTopics: [1, 2],
+  shortReadRows: [1, 4],
 };
 
 /** Each knob with its first value in `SMALL`, which is usually the smallest. */
