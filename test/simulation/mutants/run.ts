@@ -28,6 +28,8 @@ Exits with 1 if a mutant survives, and with 2 if a mutant does not apply or its 
 const ROOT = resolve(import.meta.dirname, '../../..');
 /** The paths that each temporary copy contains. */
 const COPIED = ['src', 'test', 'package.json', 'tsconfig.json'];
+/** Vitest's settings in a copy. Without the setup file, spies leak between tests, and a test can fail for any mutant. */
+const VITEST_CONFIG = "export default { test: { setupFiles: ['test/support/setup.ts'] } };";
 
 /** Matches the errors of a mutant that uses a missing name. Such a mutant is broken, and does not count as caught. */
 const MISSING_NAME = /ReferenceError|is not defined|is not a function/;
@@ -84,6 +86,7 @@ function run(
 
 /** Returns the title of the first failing test. A file that fails to load does not count as a catch. */
 async function firstFailure(file: string, cwd: string, seconds: number): Promise<string | undefined> {
+  writeFileSync(join(cwd, 'vitest.config.mjs'), VITEST_CONFIG);
   const flags = ['--reporter=tap-flat', '--bail=1', '--testTimeout=120000', '--hookTimeout=120000'];
   const { out } = await run(process.execPath, ['node_modules/vitest/vitest.mjs', 'run', file, ...flags], cwd, seconds);
   return /^not ok .* > (.*?) # time/m.exec(out)?.[1];
