@@ -183,6 +183,31 @@ test('a stopping server passes on the tasks of a long poll that it has aborted',
     expect(await leasing).toHaveLength(1);
   }));
 
+test('a watch of leases reports a cancelled task at once, whichever server owns it', () =>
+  inCluster(CLUSTER, async ({ queue, loop }) => {
+    await fill(queue, await topicsOf(queue));
+    const tasks = await queue.lease({ max: 3, leaseMs: 600_000 });
+    expect(tasks).toHaveLength(3);
+    for (const [index, { topic, id, leaseId }] of tasks.entries()) {
+      const watching = queue.watchLeases({ leaseIds: tasks.slice(index).map((task) => task.leaseId), waitMs: 20_000 });
+      await loop.sleep(1_000);
+      await queue.cancel(topic, id);
+      expect(await Promise.race([watching, loop.sleep(1_000)])).toMatchObject({
+        ended: [{ leaseId, cause: 'cancelled' }],
+      });
+    }
+  }));
+
+test('a wait for a task ends with its ack, also after a hand-over of its shard', () =>
+  inCluster({ ...CLUSTER, servers: 1 }, async ({ queue, loop, servers }) => {
+    await fill(queue, namesOf('p/', 20));
+    const tasks = await queue.lease({ max: 20, leaseMs: 600_000 });
+    const waiting = Promise.all(tasks.map(({ topic, id }) => queue.task(topic, id, { waitMs: 20_000 })));
+    await servers.start(1);
+    await ackAll(queue, tasks);
+    expect(await Promise.race([waiting, loop.sleep(1_000)])).toMatchObject(Array(20).fill({ state: 'done' }));
+  }));
+
 test('a long poll survives two failovers that lie more than `ownerWaitMs` apart', () =>
   inCluster(CLUSTER, async ({ loop, running: [first, ...others] }) => {
     await fill(first!.queue, await topicsOf(first!.queue));
@@ -242,6 +267,23 @@ test.each(['full', 'leased'])('an unanswered replacement is not reported as refu
     expect(await calls).toMatchObject(Array(2).fill({ reason: { code: 'outcome-unknown' } }));
   }),
 );
+
+test('a forwarded redrive keeps to its limit if its answer is lost', () =>
+  inCluster({ ...CLUSTER, servers: 2 }, async ({ loop, running: [caller, owner], network }) => {
+    const { queue } = owner!;
+    const topic = await ownTopicOf(queue);
+    await fill(queue, [topic], 10);
+    await failAll(queue);
+    network.lostAnswers = 1;
+    const calls = Promise.allSettled([caller!.queue.redrive(topic, { limit: 3 })]);
+    caller!.process.pause();
+    await loop.sleep(100);
+    network.lostAnswers = 0;
+    caller!.process.resume();
+    const outcomes = await calls;
+    expect((await queue.topic(topic)).counts).toMatchObject({ ready: 3, dead: 7 });
+    expect(outcomes).toMatchObject([{ reason: { code: 'outcome-unknown' } }]);
+  }));
 
 test('a server that was frozen beyond the dedup window does not repeat an unanswered enqueue', () =>
   inCluster({ ...CLUSTER, servers: 2 }, async ({ loop, running: [frozen, other], network }) => {
