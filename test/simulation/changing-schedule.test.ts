@@ -2,10 +2,12 @@
 import { expect, test, vi } from 'vitest';
 import { Peers } from '../../src/cluster/peer-client.ts';
 import { QueueError } from '../../src/core/errors.ts';
+import { shardOf } from '../../src/core/message-keys.ts';
 import { EngineQueue } from '../../src/engine/queue.ts';
 import { CassandraStore } from '../../src/storage/cassandra/store.ts';
 import { JOURNAL, wideTableOf } from '../../src/storage/cassandra/wide-tables.ts';
 import { StoreUnavailableError } from '../../src/storage/store.ts';
+import { ackAll } from '../support/queue.ts';
 import { inCluster } from './story.ts';
 import { MemoryDatabase, tokenOfRow } from './wide-column/memory-database.ts';
 import { DAY_MS } from './world/deployment.ts';
@@ -63,6 +65,27 @@ test.each(['a', 'b'])('an owner that freezes for two days while it fires into %s
     expect(await queue.lease({ waitMs: 10_000 })).toEqual([]);
   }),
 );
+
+test('a purge with `forget` does not let the retry of an unanswered firing run its task again', () =>
+  inCluster({ servers: 2, shards: 2, timeScale: 1_000 }, async ({ loop, servers, cassandra, network }) => {
+    const { status } = (await servers.running[0]!.queue.servers()).find(({ shards }) => shards.includes(0))!;
+    const owner = servers.running.find(({ queue }) => queue.status().startedAt === status!.startedAt)!;
+    const { queue } = servers.running.find((server) => server !== owner)!;
+    const topic = ['a', 'b'].find((name) => shardOf(name, 2) === 1)!;
+    const { nextAt } = await queue.setSchedule('s', { topic, pattern: '* * * * *', payload: 1 });
+    await loop.sleep(nextAt! - cassandra.now() - 100);
+    network.lostAnswers = 1;
+    while (queue.status().ready === 0) await loop.sleep(0.1);
+    owner.process.pause();
+    const tasks = await queue.lease({ topics: [topic] });
+    expect(tasks).toHaveLength(1);
+    await ackAll(queue, tasks);
+    await queue.purge(topic, { forget: true });
+    network.lostAnswers = 0;
+    owner.process.resume();
+    expect(await queue.lease({ topics: [topic], waitMs: 10_000 })).toEqual([]);
+    expect(await queue.schedule('s')).toMatchObject({ fired: 1, missed: 0 });
+  }));
 
 test("a new owner fires into the topics of a peer whose time is still ahead after a jump of the database's clock", () =>
   inCluster({ servers: 2, shards: 2, timeScale: 1_000 }, async ({ loop, servers, cassandra }) => {
