@@ -5,6 +5,8 @@ const onKeyspace: typeof one = (name, note, find, replace, more) =>
   one(name, note, find, replace, { store: 'cassandra', seeds: 1_000, ...more });
 
 const BY_CONTAINMENT = { test: 'test/simulation/containment.test.ts' };
+const BY_ACROSS_OWNERS = { test: 'test/simulation/across-owners.test.ts' };
+const BY_PREFIX_SETTINGS = { test: 'test/cluster/prefix-settings.test.ts' };
 const MEMORY_FLOOR = 'test/simulation/memory-floor.test.ts';
 /** A line in a periodic job, after which a mutant can insert code of its own. */
 const CLEAN_UP = 'const owners = new Set(shards.map(({ owner }) => owner));';
@@ -487,5 +489,54 @@ export const KEYSPACE_MUTANTS: readonly Mutant[] = [
     'if (unfenced.size === 0) return shards;',
     'if (unfenced.size >= 0) return shards;',
     { test: 'test/cassandra/shard-table.test.ts' },
+  ),
+  onKeyspace(
+    'drain-not-confirmed',
+    'a prefix counts as drained although a task has enqueued its successor at another owner',
+    'const [first, second] = [await topic(prefix),',
+    'if (prefix) return true; const [first, second] = [await topic(prefix),',
+    BY_ACROSS_OWNERS,
+  ),
+  onKeyspace(
+    'watch-reports-nothing',
+    'a watch of leases that waits drops the answer of the owner',
+    'if (request.waitMs) return await Promise.race(calls);',
+    'if (request.waitMs) return await Promise.race(calls).then(() => ({ ended: [] }));',
+    BY_ACROSS_OWNERS,
+  ),
+  onKeyspace(
+    'wait-misses-hand-over',
+    'a wait for a task or a drain stays at the former owner after a hand-over',
+    'this.#events.interrupt();',
+    '',
+    BY_ACROSS_OWNERS,
+  ),
+  onKeyspace(
+    'limited-redrive-repeated',
+    'a server repeats a redrive with a limit after a lost answer, and so exceeds the limit',
+    'limit === undefined && ids === undefined',
+    'ids === undefined',
+    BY_ACROSS_OWNERS,
+  ),
+  onKeyspace(
+    'prefix-write-not-awaited',
+    'a change of a prefix succeeds before the tables have it, so a later owner misses it',
+    "row && untilWritten(self, 'prefix', row, row.version)",
+    'row',
+    BY_PREFIX_SETTINGS,
+  ),
+  onKeyspace(
+    'recipient-keeps-settings',
+    'the recipient of a hand-over does not reread the settings of prefixes',
+    'const view = this.#view; await prepare();',
+    'const view = this.#view;',
+    BY_PREFIX_SETTINGS,
+  ),
+  onKeyspace(
+    'purge-frees-firing-id',
+    'a purge with `forget` frees the message id of a firing, so a retry enqueues the firing again',
+    '&& !isFiringId(messageId)) return false;',
+    ') return false;',
+    { test: 'test/simulation/changing-schedule.test.ts' },
   ),
 ];

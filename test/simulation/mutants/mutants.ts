@@ -465,6 +465,27 @@ export const MUTANTS: readonly Mutant[] = [
     '',
     { test: 'test/cassandra/row-buffer.test.ts' },
   ),
+  one(
+    'task-wait-not-woken',
+    'a wait for a task goes on after the task has settled',
+    'settled: (uid) => this.#events.notify(uid),',
+    'settled: () => {},',
+    { test: 'test/simulation/across-owners.test.ts' },
+  ),
+  one(
+    'change-before-firing',
+    'a change of a schedule does not enqueue its due firings first',
+    'await fireLocked(engine, name, log); return engine.execute(change);',
+    'return engine.execute(change);',
+    { test: 'test/queue/schedules.test.ts' },
+  ),
+  one(
+    'survivor-loses-id',
+    'a task that is enqueued during a purge with `forget` stays, but loses its message id',
+    'row?.settledAt === null && row.generation < topic.generation &&',
+    'row?.settledAt === null && false &&',
+    { test: 'test/queue/debounce.test.ts' },
+  ),
   ...PARKING_MUTANTS,
   ...KEYSPACE_MUTANTS,
 ];
