@@ -123,7 +123,7 @@ test('a schedule goes on if its deletion is refused while a new owner reads the 
   }));
 
 test("a schedule catches up although its due firings exceed the body limit of the topic's owner", () =>
-  inCluster({ servers: 2, shards: 2, timeScale: 1_000, knobs: {} }, async ({ queue, loop, servers }) => {
+  inCluster({ servers: 2, shards: 2, timeScale: 1_000 }, async ({ queue, loop, servers }) => {
     const { call } = Peers.prototype;
     let refusals = 0;
     vi.spyOn(Peers.prototype, 'call').mockImplementation(function (this: Peers, peer, method, args, ...rest) {
@@ -143,7 +143,7 @@ test("a schedule catches up although its due firings exceed the body limit of th
   }));
 
 test('a schedule that catches up in halves retries the half that a full store has refused', () =>
-  inCluster({ servers: 1, shards: 2, timeScale: 1_000, knobs: {} }, async ({ queue, loop, servers }) => {
+  inCluster({ servers: 1, shards: 2, timeScale: 1_000 }, async ({ queue, loop, servers }) => {
     await queue.setSchedule('s', { topic: 't', pattern: '0 * * * *', payload: 1, catchUpMs: 86_400_000 });
     await servers.stopAll();
     await loop.sleep(4 * 3_600_000);

@@ -201,7 +201,7 @@ test('a settle call whose topic moves between two steps repeats only the reports
 test('a hand-over between the refusal of a commit and its rollback loses no task', () => {
   const heartbeats = vi.spyOn(EngineQueue.prototype, 'heartbeat');
   const commits = vi.spyOn(GroupCommit.prototype, 'heartbeat');
-  return inCluster({ ...ROOMY, servers: 1, shards: 2, knobs: {} }, async ({ queue, loop }) => {
+  return inCluster({ ...ROOMY, servers: 1, shards: 2 }, async ({ queue, loop }) => {
     await queue.configure('t', { maxAttempts: 3 });
     await loop.sleep(3_000);
     const engine = heartbeats.mock.contexts.at(-1) as EngineQueue;

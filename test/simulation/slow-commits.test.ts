@@ -6,7 +6,7 @@ import { SimulatedConnection } from './world/keyspace/connection.ts';
 const budgets = { cacheBytes: 0, spareTopics: 0, scanner: { intervalMs: 2_000, rowsPerSecond: 3_500 } };
 
 test('the scanner repairs nothing while the commit that resumes a prefix is slow', () =>
-  inCluster({ servers: 2, shards: 2, knobs: {}, timeScale: 1, topicBytes: 0, budgets }, async ({ queue, loop }) => {
+  inCluster({ servers: 2, shards: 2, timeScale: 1, topicBytes: 0, budgets }, async ({ queue, loop }) => {
     await queue.pause('p/*');
     for (const name of 'abcdef') await queue.enqueue(`p/${name}`, { payload: 1 });
     await loop.sleep(15_000);

@@ -1,6 +1,5 @@
 /** A story is a scripted test on a simulated cluster without random faults. */
-import type { Scenario } from './scenario.ts';
-import { inCalmCluster } from './world/calm-cluster.ts';
+import { type Fixed, inCalmCluster } from './world/calm-cluster.ts';
 import type { EventLoop } from './world/event-loop.ts';
 import type { KeyspaceDeployment } from './world/keyspace/deployment.ts';
 import type { Servers } from './world/servers.ts';
@@ -16,5 +15,5 @@ function partsOf(loop: EventLoop, servers: Servers, { cassandra, network }: Keys
 
 export type Story<T = void> = (cluster: ReturnType<typeof partsOf>) => Promise<T>;
 
-export const inCluster = <T>(fixed: Partial<Scenario>, story: Story<T>): Promise<T> =>
+export const inCluster = <T>(fixed: Fixed, story: Story<T>): Promise<T> =>
   inCalmCluster(fixed, (...cluster) => story(partsOf(...cluster)));

@@ -6,6 +6,9 @@ import { Faults, NO_FAULTS } from './faults.ts';
 import { KeyspaceDeployment } from './keyspace/deployment.ts';
 import { Servers } from './servers.ts';
 
+/** The parts of the scenario that a test chooses. For knobs, it calls `setKnobs`. */
+export type Fixed = Partial<Omit<Scenario, 'knobs'>>;
+
 const SEED = 1;
 const MAX_STEPS = 5_000_000;
 
@@ -14,7 +17,7 @@ const MAX_STEPS = 5_000_000;
  * @throws the first violation that `Servers` or the commit checker has found, or the first warning of the database
  */
 export async function inCalmCluster<T>(
-  fixed: Partial<Scenario>,
+  fixed: Fixed,
   measure: (loop: EventLoop, servers: Servers, deployment: KeyspaceDeployment) => Promise<T>,
 ): Promise<T> {
   const [loop, random] = [new EventLoop(), new Random(SEED)];
