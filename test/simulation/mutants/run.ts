@@ -23,7 +23,7 @@ const HELP = `Puts one small bug at a time into a copy of the code, and checks t
   --seconds N   the time limit for each mutant (default: 1200)
   --verbose     print each violation, not only the names of the rules
 
-Exits with 1 if a mutant survives, and with 2 if a mutant does not apply or its seed fails without it too.`;
+Exits with 1 if a mutant survives, and with 2 if a mutant does not apply or its seed or test fails without it too.`;
 
 const ROOT = resolve(import.meta.dirname, '../../..');
 /** The paths that each temporary copy contains. */
@@ -115,9 +115,13 @@ async function judge(mutant: Mutant, seconds: number): Promise<Verdict> {
   try {
     for (const path of COPIED) cpSync(join(ROOT, path), join(scratch, path), { recursive: true });
     symlinkSync(join(ROOT, 'node_modules'), join(scratch, 'node_modules'));
-    for (const [file, text] of mutate(readSources(ROOT), mutant)) writeFileSync(join(scratch, file), text);
+    const mutated = [...mutate(readSources(ROOT), mutant)];
+    for (const [file, text] of mutated) writeFileSync(join(scratch, file), text);
     if (mutant.test !== undefined) {
       const failedTest = await firstFailure(mutant.test, scratch, seconds);
+      for (const [file] of mutated) cpSync(join(ROOT, file), join(scratch, file));
+      const control = failedTest && (await firstFailure(mutant.test, scratch, seconds));
+      if (control) throw new Error(`the test «${control}» fails without ${mutant.name} too`);
       return { mutant, seeds, seconds: (performance.now() - began) / 1_000, caught: null, failure: null, failedTest };
     }
     const { code, out, err } = await simulate(scratch, scratch, mutant, ['--seeds', String(seeds)], seconds);
