@@ -319,14 +319,14 @@ export class Rescuer {
     return [{ kind: 'timers', topic: key.topic, what, evidence: [key.uid], repair }];
   }
 
-  /** Counts the stored rows of a log of delayed tasks. It gives up if the log changes. */
+  /** Counts the stored rows of a log of delayed tasks, without caching them. It gives up if the log changes. */
   async #countDelayed(log: Log): Promise<number> {
     const { loader, steps } = this.#context.engine;
     const { version, topic } = log;
     let [count, from]: [number, KeyOf<'delayed'> | null] = [0, { topic: topic.name, dueAt: 0, uid: '' }];
     while (from !== null && log.version === version) {
-      const { keys, next } = await loader.readDelayedKeys(log, from);
-      [count, from] = [count + keys.length, next];
+      const { rows, next } = await loader.readDelayed(log, from, steps.rows);
+      [count, from] = [count + rows.length, next];
       await steps.turn();
     }
     return count;
