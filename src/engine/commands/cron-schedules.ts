@@ -284,7 +284,10 @@ async function inFittingParts(
   const results = await (tasks.length === 1 ? send(tasks) : send(tasks).catch(nullIf('body-too-large')));
   if (results !== null) return results;
   const [first, second] = halvesOf(tasks);
-  return [...(await inFittingParts(first, send)), ...(await inFittingParts(second, send))];
+  const head = await inFittingParts(first, send);
+  // Sends nothing after a refusal for lack of room. The schedule can record only the firings before that refusal.
+  const full = head.find((result) => 'code' in result && ['store-full', 'topic-full'].includes(result.code));
+  return [...head, ...(full === undefined ? await inFittingParts(second, send) : second.map(() => full))];
 }
 
 /** Sets a timer for the next firing of each schedule. It runs in the background, so it does not delay a failover. */
