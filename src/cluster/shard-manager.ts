@@ -8,6 +8,7 @@
  * - **Rebalancing.** A server with more than an even share gives shards away (`shard-plan.ts`).
  * - **Withdrawal.** After a cut between live servers, each server in the minority withdraws its address. It then gives
  *   all its shards away through the database, and tries to join again.
+ * - **Clean-up.** Each server deletes the journals of former servers.
  *
  * The poll never waits for these jobs. A job may hang on a dead peer, and only a later poll can detect that death.
  */
@@ -63,7 +64,7 @@ export class ShardManager {
   readonly #warn: QueueLogger['warn'];
   readonly #mover: ShardMover;
   readonly #services: Readonly<Record<string, Service>>;
-  readonly #jobs: Readonly<Record<'join' | 'withdraw' | 'accept' | 'rebalance', TriggeredJob>>;
+  readonly #jobs: Readonly<Record<'join' | 'withdraw' | 'accept' | 'rebalance' | 'cleanUp', TriggeredJob>>;
   #view: View = { servers: [], unreadable: new Set(), shards: [] };
   /** The servers, live or dead, that the last poll has passed to `detector.observe`. */
   #observed: readonly Server[] = [];
@@ -80,6 +81,8 @@ export class ShardManager {
    * `#allOwnedAt`, this includes a shard even if its owner's journal cannot be read.
    */
   #ownerlessSince: number | null = null;
+  /** When `#cleanUp` last began, in monotonic time, and the servers that were presumed dead then. */
+  #cleaned = { at: Number.NEGATIVE_INFINITY, dead: [] as readonly string[] };
   #cancelPoll = (): void => {};
   /** The poll that `refresh` has scheduled, until it begins. */
   #refreshing: Promise<void> | null = null;
@@ -98,17 +101,14 @@ export class ShardManager {
     this.#warn = throttledWarnings(log, env.monotonic);
     this.#mover = new ShardMover(context, this.#warn);
     this.#allOwnedAt = env.monotonic();
-    const every = (pauseMs: number, action: string, step: () => Promise<unknown>, firstPauseMs = pauseMs): Service =>
-      new PeriodicJob({ pauseMs, firstPauseMs, action, step }, env, (fields, line) =>
+    const every = (pauseMs: number, action: string, step: () => Promise<unknown>): Service =>
+      new PeriodicJob({ pauseMs, action, step }, env, (fields, line) =>
         this.#fail((fields as { err: unknown }).err, line),
       );
-    const cleanUp = () => store.shardTable.cleanUp(this.#presumedDead);
     this.#services = {
       heartbeat: every(KNOBS.heartbeatMs, 'commit a heartbeat', () => context.heartbeat(KNOBS.heartbeatMs)),
       // The step does not wait for the answers, so a frozen peer does not delay the pings to the others.
       pinger: every(KNOBS.pingMs, 'ping the peers', async () => void this.links.pingAll()),
-      // Also runs at the start. Otherwise programs that live only for seconds would pile up their journals.
-      journalCleaner: every(KNOBS.journalCleanerMs, 'delete the journals of former servers', cleanUp, 0),
     };
     const job = (run: () => Promise<void>, line: string) =>
       new TriggeredJob(env, run, (error) => this.#fail(error, line));
@@ -117,6 +117,7 @@ export class ShardManager {
       withdraw: job(() => this.#withdraw(), 'failed to withdraw from the other servers; will retry'),
       accept: job(() => this.#accept(), 'failed to accept topics from another server; will retry'),
       rebalance: job(() => this.#rebalance(), 'failed to take topics over, or to give them away; will retry'),
+      cleanUp: job(() => this.#cleanUp(), 'failed to delete the journals of former servers; will retry'),
     };
   }
 
@@ -277,6 +278,16 @@ export class ShardManager {
     return this.#view.servers.map(({ name }) => name).filter((name) => !alive.has(name));
   }
 
+  /**
+   * The clean-up is periodic, but also due at the start, and when a server is newly presumed dead. Otherwise programs
+   * that live only for seconds would pile up their journals.
+   */
+  get #isCleanUpDue(): boolean {
+    const { at, dead } = this.#cleaned;
+    const isPeriodOver = this.#context.env.monotonic() >= at + KNOBS.journalCleanerMs;
+    return isPeriodOver || this.#presumedDead.some((name) => !dead.includes(name));
+  }
+
   #schedulePoll(): void {
     this.#cancelPoll();
     if (this.#isStopped) return;
@@ -319,6 +330,7 @@ export class ShardManager {
     else if (this.#state === 'withdrawing' || this.#mustWithdraw) this.#jobs.withdraw.trigger();
     // Skips rebalancing if a shard move ended during the read, because the view may predate that move.
     if (moves === this.#mover.moves) this.#jobs.rebalance.trigger();
+    if (this.#isCleanUpDue) this.#jobs.cleanUp.trigger();
   }
 
   async #join(): Promise<void> {
@@ -390,6 +402,12 @@ export class ShardManager {
     if (!(await this.#mover.move(plan(this.name, this.#availableShards, servers, mayGive)))) return;
     this.notifyPeers();
     void this.refresh();
+  }
+
+  #cleanUp(): Promise<void> {
+    const { store, env } = this.#context;
+    this.#cleaned = { at: env.monotonic(), dead: this.#presumedDead };
+    return store.shardTable.cleanUp(this.#cleaned.dead);
   }
 
   #fail(error: unknown, line: string): void {

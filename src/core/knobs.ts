@@ -191,7 +191,7 @@ export const KNOBS = {
   wokenCallMs: 200,
   /** After a server tells a peer about a topic's tasks, it waits this long to offer the rest to other calls. */
   peerOfferMs: 50,
-  /** The minimum time between two writes of the timer reader's position in a shard. */
+  /** The minimum time between two writes of the timer reader's position in a shard, except right after a start. */
   timerPositionMs: 5_000,
   /** The page size of the timer reader while it is not behind. Most reads find only a few due timers. */
   timerPageRows: 16,

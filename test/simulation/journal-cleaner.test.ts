@@ -1,7 +1,6 @@
 import { expect, test } from 'vitest';
 import { KNOBS } from '../../src/core/knobs.ts';
-import { JOURNAL, SERVER, WAKE } from '../../src/storage/cassandra/wide-tables.ts';
-import { ackAll } from '../support/queue.ts';
+import { JOURNAL } from '../../src/storage/cassandra/wide-tables.ts';
 import { inCluster } from './story.ts';
 import { DAY_MS } from './world/deployment.ts';
 
@@ -38,20 +37,3 @@ test("a journal is deleted in the end, although the database's clock was ahead w
     expect(journals().size).toBe(1);
   });
 });
-
-test('hourly programs that live for a second leave nothing behind', () =>
-  inCluster({ servers: 1, shards: 1, timeScale: 1, knobs: {} }, async ({ loop, servers, data }) => {
-    for (let hour = 0; hour < 10; hour++) {
-      await servers.direct(async (queue) => {
-        await queue.enqueue('t', { payload: hour });
-        await ackAll(queue, await queue.lease());
-      });
-      await loop.sleep(1_000);
-      await servers.stopAll();
-      await loop.sleep(3_600_000);
-      await servers.start(1);
-    }
-    expect(data.rowsOf(SERVER).length).toBeLessThanOrEqual(2);
-    expect(new Set(data.rowsOf(JOURNAL).map(({ server }) => server)).size).toBeLessThanOrEqual(2);
-    expect(new Set(data.rowsOf(WAKE).map(({ period }) => period)).size).toBeLessThanOrEqual(3);
-  }));

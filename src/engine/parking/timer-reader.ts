@@ -26,6 +26,12 @@ import { withAvailableTopics } from './with-topics.ts';
  */
 const RETURN = { leastMs: 1_000, share: 0.1, mostMs: 60_000 };
 
+/**
+ * The first pause before the reader stores its position, if it begins far behind. The pause doubles up to
+ * `KNOBS.timerPositionMs`. So a program that lives only for a second keeps about half of its progress, or more.
+ */
+const FIRST_STORE_MS = 50;
+
 const NEVER = Number.POSITIVE_INFINITY;
 
 interface Context extends ParkingContext {
@@ -56,6 +62,8 @@ interface ShardTimers {
   hasProgress: boolean;
   /** When the position was last stored, in monotonic time. */
   storedAt: number;
+  /** The least time between `storedAt` and the next write of the position. */
+  storePauseMs: number;
 }
 
 function timerOf({ logs }: Topic): number {
@@ -92,6 +100,7 @@ export class TimerReader {
   /** Begins to serve a shard. The caller must run the first `step`. @param from the shard's `timersFrom` */
   enter(shard: number, from: number | null): void {
     const enteredAt = this.#engine.env.now();
+    const isFarBehind = from !== null && from + KNOBS.timerPositionMs < enteredAt;
     const timers = {
       enteredAt,
       position: { timerAt: from ?? enteredAt, topic: '' },
@@ -101,8 +110,9 @@ export class TimerReader {
       firedUpTo: Number.NEGATIVE_INFINITY,
       isBehind: true,
       hasProgress: false,
+      storePauseMs: isFarBehind ? FIRST_STORE_MS : KNOBS.timerPositionMs,
     };
-    this.#shards.set(shard, { ...timers, fired: new Set(), storedAt: Number.NEGATIVE_INFINITY });
+    this.#shards.set(shard, { ...timers, fired: new Set(), storedAt: this.#engine.env.monotonic() });
   }
 
   leave(shard: number): void {
@@ -245,9 +255,10 @@ export class TimerReader {
     const root = state.prefixes.rootOf(shard);
     if (root?.timersFrom == null) return;
     if (!timers.hasProgress && timers.position.timerAt < root.timersFrom + KNOBS.timerPeriodMs) return;
-    const waitMs = timers.storedAt + KNOBS.timerPositionMs - env.monotonic();
+    const waitMs = timers.storedAt + timers.storePauseMs - env.monotonic();
     if (waitMs > 0) return this.#steps.set(shard, env.now() + Math.ceil(waitMs));
     timers.storedAt = env.monotonic();
+    timers.storePauseMs = Math.min(2 * timers.storePauseMs, KNOBS.timerPositionMs);
     let from = loadedUpTo(timers);
     const old: Topic[] = [];
     for (const topic of timers.fired) {

@@ -8,8 +8,6 @@ export interface Periodic {
   readonly action: string;
   /** The pause before each run, also after a failure. */
   readonly pauseMs: number;
-  /** The pause before the first run. Default: `pauseMs`. */
-  readonly firstPauseMs?: number;
   /** Runs the job once. If it resolves to a number, that is the next pause in milliseconds, instead of `pauseMs`. */
   step(): Promise<unknown>;
 }
@@ -28,7 +26,7 @@ export class PeriodicJob implements Service {
   }
 
   start(): void {
-    this.#runAfter(this.#job.firstPauseMs ?? this.#job.pauseMs);
+    this.#runAfter(this.#job.pauseMs);
   }
 
   stop(): void {

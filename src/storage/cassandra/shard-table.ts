@@ -78,6 +78,8 @@ const KEEP_JOURNAL_MS = 86_400_000;
  * per start, and each poll must read them all.
  */
 const CRASH_LOOP_KEEP_MS = 600_000;
+/** How long the journal of a dead server without shards stays open. Meanwhile, each new server takes it for alive. */
+const KEEP_OPEN_MS = 600_000;
 
 export class ShardTable {
   readonly #keyspace: Keyspace;
@@ -310,9 +312,8 @@ export class ShardTable {
     const keepMs = others.length > KNOBS.formerServers ? CRASH_LOOP_KEEP_MS : KEEP_JOURNAL_MS;
     for (const { name, secret, revision } of others) {
       if (revision !== null) {
-        // Closes a journal that has had no commit for `keepMs`, so that the next `cleanUp` deletes it. Its
-        // server owns no shard, so no failover would close it.
-        const isOld = clock.now() - revision / 1_000 >= keepMs;
+        // Closes the journal, so that a later `cleanUp` deletes it. Its server owns no shard, so no failover would.
+        const isOld = clock.now() - revision / 1_000 >= KEEP_OPEN_MS;
         if (isOld && presumedDead.includes(name)) await closeJournal(this.#keyspace, name);
         continue;
       }

@@ -1,0 +1,57 @@
+/** Programs that embed the queue and live only for seconds must still get their work done, and leave nothing behind. */
+import { expect, test } from 'vitest';
+import { JOURNAL, SERVER, WAKE } from '../../src/storage/cassandra/wide-tables.ts';
+import { namesOf } from '../engine/support/parking.ts';
+import { ackAll } from '../support/queue.ts';
+import { inCluster, ROOMY, type Story } from './story.ts';
+import { DAY_MS } from './world/deployment.ts';
+
+const HOUR_MS = 3_600_000;
+const CLUSTER = { servers: 1, shards: 2, timeScale: 1, ...ROOMY };
+
+/** Stops the server, and starts the next one after a pause. */
+async function restartAfter(ms: number, { servers, loop }: Parameters<Story>[0]): Promise<void> {
+  await servers.stopAll();
+  await loop.sleep(ms);
+  await servers.start(1);
+}
+
+test('hourly programs delete the rows and journals of earlier ones', () =>
+  inCluster(CLUSTER, async (cluster) => {
+    const { loop, data } = cluster;
+    for (let hour = 0; hour < 10; hour++) {
+      await loop.sleep(1_000);
+      await restartAfter(HOUR_MS, cluster);
+    }
+    expect(data.rowsOf(SERVER).length).toBeLessThanOrEqual(2);
+    expect(new Set(data.rowsOf(JOURNAL).map(({ server }) => server)).size).toBeLessThanOrEqual(2);
+  }));
+
+test('a short program closes the journal of a server that has died without shards', () =>
+  inCluster({ ...CLUSTER, shards: 1 }, async (cluster) => {
+    const { loop, servers, data } = cluster;
+    await servers.start(1);
+    const { process } = servers.running.find(({ queue }) => queue.status().shards.owned === 0)!;
+    process.pause();
+    await servers.stop({ process, queue: servers.running[0]!.queue }, { isReplaced: false });
+    await restartAfter(HOUR_MS, cluster);
+    await loop.sleep(10_000);
+    expect(data.rowsOf(JOURNAL).filter(({ open }) => open)).toHaveLength(1);
+  }));
+
+test('daily programs keep up with the timer index', () =>
+  inCluster(CLUSTER, async (cluster) => {
+    const { loop, servers, cassandra, data } = cluster;
+    const delayed = (topics: readonly string[], delayMs: number) =>
+      servers.direct((queue) => queue.enqueueMany(topics.map((topic) => ({ topic, payload: 1, delayMs }))));
+    await delayed(namesOf('later/', 10), 300 * DAY_MS);
+    cassandra.faults.delay = () => 2;
+    for (let day = 0; day < 10; day++) {
+      await delayed(namesOf(`day${day}/`, 4), 20 * HOUR_MS);
+      await restartAfter(DAY_MS, cluster);
+      await loop.sleep(1_000);
+      await servers.direct(async (queue) => ackAll(queue, await queue.lease({ max: 10 })));
+    }
+    const periods = data.rowsOf(WAKE).map(({ period }) => (period as number) * HOUR_MS);
+    expect(servers.clock - Math.min(...periods)).toBeLessThan(2 * DAY_MS);
+  }));
