@@ -31,9 +31,12 @@ test('a short program closes the journal of a server that has died without shard
   inCluster({ ...CLUSTER, shards: 1 }, async (cluster) => {
     const { loop, servers, data } = cluster;
     await servers.start(1);
-    const { process } = servers.running.find(({ queue }) => queue.status().shards.owned === 0)!;
-    process.pause();
-    await servers.stop({ process, queue: servers.running[0]!.queue }, { isReplaced: false });
+    const idle = servers.running.find(({ queue }) => queue.status().shards.owned === 0)!;
+    // After a power cut, its address refuses no connection. So a new server needs seconds to presume it dead.
+    idle.process.pause();
+    const stopping = servers.stop(idle, { isReplaced: false });
+    idle.process.exit('power cut');
+    await stopping;
     await restartAfter(HOUR_MS, cluster);
     await loop.sleep(10_000);
     expect(data.rowsOf(JOURNAL).filter(({ open }) => open)).toHaveLength(1);

@@ -7,6 +7,8 @@ const onKeyspace: typeof one = (name, note, find, replace, more) =>
 const BY_CONTAINMENT = { test: 'test/simulation/containment.test.ts' };
 const BY_ACROSS_OWNERS = { test: 'test/simulation/across-owners.test.ts' };
 const BY_PREFIX_SETTINGS = { test: 'test/cluster/prefix-settings.test.ts' };
+const BY_TABLE_FLOOR = { test: 'test/simulation/table-floor.test.ts' };
+const BY_SHORT_LIVES = { test: 'test/simulation/short-lives.test.ts' };
 const MEMORY_FLOOR = 'test/simulation/memory-floor.test.ts';
 /** A line in a periodic job, after which a mutant can insert code of its own. */
 const CLEAN_UP = 'const owners = new Set(shards.map(({ owner }) => owner));';
@@ -538,5 +540,47 @@ export const KEYSPACE_MUTANTS: readonly Mutant[] = [
     '&& !isFiringId(messageId)) return false;',
     ') return false;',
     { test: 'test/simulation/changing-schedule.test.ts' },
+  ),
+  onKeyspace(
+    'position-not-stored',
+    'the timer reader never stores its position, so the timer index grows for ever',
+    'if (from > root.timersFrom) {',
+    'if (from < 0) {',
+    BY_SHORT_LIVES,
+  ),
+  onKeyspace(
+    'position-stored-late',
+    'a program that lives for a second loses its progress in the timer index',
+    'isFarBehind ? FIRST_STORE_MS : KNOBS.timerPositionMs',
+    'KNOBS.timerPositionMs',
+    BY_SHORT_LIVES,
+  ),
+  onKeyspace(
+    'dead-journal-stays-open',
+    'a program that lives for seconds closes no journal of a dead server',
+    'return isPeriodOver || this.#presumedDead.some((name) => !dead.includes(name));',
+    'return isPeriodOver;',
+    BY_SHORT_LIVES,
+  ),
+  onKeyspace(
+    'rows-never-expire',
+    'message ids and receipts stay in Cassandra for ever',
+    'return Math.max(MIN_TTL_S, Math.ceil((at - this.#now()) / 1_000) + EXPIRY_SLACK_S);',
+    'return 0;',
+    BY_TABLE_FLOOR,
+  ),
+  onKeyspace(
+    'placeholders-never-expire',
+    'the placeholders of deleted rows stay in Cassandra for ever',
+    'ttlS: MIN_TTL_S,',
+    'ttlS: 0,',
+    BY_TABLE_FLOOR,
+  ),
+  onKeyspace(
+    'empty-prefix-stays',
+    'a prefix without settings keeps its slot for ever',
+    'putSlot(engine, empty.slot, FREE_SLOT);',
+    ';',
+    BY_TABLE_FLOOR,
   ),
 ];
