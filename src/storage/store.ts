@@ -20,7 +20,9 @@
  * After a time-out, a driver keeps the commit pending until it knows the outcome. A read fails with
  * `StoreUnavailableError`, or with `StoreDamagedError` if the stored data is invalid.
  */
+
 import { KNOBS } from '../core/knobs.ts';
+import { pause, type Runtime } from '../core/runtime.ts';
 import type { CheckpointWalk } from './checkpoint-walk.ts';
 import type { Indexes } from './indexes.ts';
 import type { KeyOf, Rows, Table } from './tables.ts';
@@ -183,17 +185,32 @@ export const pageOf = <T extends Paged>(rows: readonly Rows[T][], limit: number)
   last: rows.length < limit ? null : (rows.at(-1) as KeyOf<T>),
 });
 
-/** Yields all pages of `readPage`. */
+/** How `pagesOf` repeats a read that times out. The pause lets the partition's circuit breaker close. */
+const PAGE_RETRY = { tries: 3, pauseMs: 500 };
+
+/**
+ * Yields all pages of `readPage`.
+ * @param runtime if given, a page after the first is read again after a time-out. Otherwise a caller that begins anew
+ *   after each error might never get through a long table
+ */
 export async function* pagesOf<T extends Paged>(
   store: Pick<Store, 'readPage' | 'shards'>,
   table: T,
+  runtime?: Pick<Runtime, 'timer'>,
 ): AsyncGenerator<readonly Rows[T][]> {
   const limit = table === 'schedule' ? KNOBS.schedulePageRows : store.shards > 1 ? KNOBS.sharedPageRows : 1_000;
-  for (let after: KeyOf<T> | null = null; ; ) {
-    const { rows, last }: Page<T> = await store.readPage(table, after, limit);
-    yield rows;
-    if (last === null) return;
-    after = last;
+  const read = async (after: KeyOf<T>, tries = PAGE_RETRY.tries): Promise<Page<T>> => {
+    try {
+      return await store.readPage(table, after, limit);
+    } catch (error) {
+      if (runtime === undefined || tries === 1 || !(error instanceof PartitionTimeoutError)) throw error;
+      await pause(runtime, PAGE_RETRY.pauseMs);
+      return read(after, tries - 1);
+    }
+  };
+  for (let page = await store.readPage(table, null, limit); ; page = await read(page.last)) {
+    yield page.rows;
+    if (page.last === null) return;
   }
 }
 

@@ -6,11 +6,12 @@ import { shardOf } from '../../src/core/message-keys.ts';
 import { EngineQueue } from '../../src/engine/queue.ts';
 import { CassandraStore } from '../../src/storage/cassandra/store.ts';
 import { JOURNAL, wideTableOf } from '../../src/storage/cassandra/wide-tables.ts';
-import { StoreUnavailableError } from '../../src/storage/store.ts';
+import { PartitionTimeoutError, StoreUnavailableError } from '../../src/storage/store.ts';
 import { ackAll } from '../support/queue.ts';
 import { inCluster } from './story.ts';
 import { MemoryDatabase, tokenOfRow } from './wide-column/memory-database.ts';
 import { DAY_MS } from './world/deployment.ts';
+import { setKnobs } from './world/knobs.ts';
 
 test('overlapping changes of the topic fire no time twice', () =>
   inCluster({ servers: 2, shards: 4 }, async ({ queue, loop, cassandra }) => {
@@ -157,3 +158,22 @@ test('a schedule that catches up in halves retries the half that a full store ha
     await loop.sleep(20_000);
     expect(await servers.direct((queue) => queue.schedule('s'))).toMatchObject({ fired: 4, missed: 0 });
   }));
+
+test.each([
+  ['a time-out of each third read', (read: number) => read % 3 === 0],
+  ['an outage', (read: number) => read <= 5],
+])('a new owner fires the last of many schedules after %s', (_, fails) => {
+  setKnobs({ schedulePageRows: 1 });
+  return inCluster({ servers: 1, shards: 2, timeScale: 1_000 }, async ({ queue, loop, servers, data }) => {
+    for (const name of 'abcdef') await queue.setSchedule(name, { topic: name, pattern: '* * * * *', payload: 1 });
+    await servers.stopAll();
+    let reads = 0;
+    vi.spyOn(data, 'readRange').mockImplementation(function* (query) {
+      if (query.table === wideTableOf('schedule') && fails(++reads)) throw new PartitionTimeoutError('time-out');
+      return yield* MemoryDatabase.prototype.readRange.call(data, query);
+    });
+    await servers.start(1);
+    await loop.sleep(100_000);
+    expect((await servers.direct((queue) => queue.schedule('f'))).fired).toBeGreaterThan(0);
+  });
+});

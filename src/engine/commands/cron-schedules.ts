@@ -292,7 +292,7 @@ async function inFittingParts(
 
 /** Sets a timer for the next firing of each schedule. It runs in the background, so it does not delay a failover. */
 export async function setScheduleTimers(engine: Engine): Promise<void> {
-  for await (const page of pagesOf(engine.store, 'schedule')) {
+  for await (const page of pagesOf(engine.store, 'schedule', engine.env)) {
     const now = engine.env.now();
     for (const row of page) setTimer(engine, isAhead(row, now) ? { ...row, nextAt: now } : row);
     await engine.steps.turn();

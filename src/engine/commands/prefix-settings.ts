@@ -82,7 +82,7 @@ export async function refreshPrefixes(engine: Engine, log: QueueLogger): Promise
     if ((marker?.version ?? 0) === prefixes.refreshedVersion) return;
   }
   let [version, changes] = [0, 0];
-  for await (const page of pagesOf(engine.store, 'prefix')) {
+  for await (const page of pagesOf(engine.store, 'prefix', engine.env)) {
     for (const row of page) {
       if (row.slot === PREFIXES_VERSION.slot) {
         version = row.version;

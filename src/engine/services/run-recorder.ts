@@ -18,7 +18,7 @@ import type { ServiceContext } from './service.ts';
 export async function recordRuns(context: ServiceContext, rescuer: Rescuer): Promise<void> {
   const { engine, run } = context;
   if (!engine.owns('schedule', {})) return;
-  const pages = pagesOf(engine.store, 'schedule');
+  const pages = pagesOf(engine.store, 'schedule', engine.env);
   for (let page = await run(() => pages.next()); !page.done; page = await run(() => pages.next())) {
     for (const row of page.value) await recordRunsOf(context, row);
     const overdue = page.value.filter(({ nextAt }) => isOverdue(nextAt, engine.env.now())).map(({ name }) => name);
