@@ -9,6 +9,8 @@ const BY_ACROSS_OWNERS = { test: 'test/simulation/across-owners.test.ts' };
 const BY_PREFIX_SETTINGS = { test: 'test/cluster/prefix-settings.test.ts' };
 const BY_TABLE_FLOOR = { test: 'test/simulation/table-floor.test.ts' };
 const BY_SHORT_LIVES = { test: 'test/simulation/short-lives.test.ts' };
+const BY_GRACEFUL_STOP = { test: 'test/simulation/graceful-stop.test.ts' };
+const BY_SCHEDULES = { test: 'test/simulation/changing-schedule.test.ts' };
 const MEMORY_FLOOR = 'test/simulation/memory-floor.test.ts';
 /** A line in a periodic job, after which a mutant can insert code of its own. */
 const CLEAN_UP = 'const owners = new Set(shards.map(({ owner }) => owner));';
@@ -539,7 +541,7 @@ export const KEYSPACE_MUTANTS: readonly Mutant[] = [
     'a purge with `forget` frees the message id of a firing, so a retry enqueues the firing again',
     '&& !isFiringId(messageId)) return false;',
     ') return false;',
-    { test: 'test/simulation/changing-schedule.test.ts' },
+    BY_SCHEDULES,
   ),
   onKeyspace(
     'position-not-stored',
@@ -582,5 +584,33 @@ export const KEYSPACE_MUTANTS: readonly Mutant[] = [
     'putSlot(engine, empty.slot, FREE_SLOT);',
     ';',
     BY_TABLE_FLOOR,
+  ),
+  onKeyspace(
+    'stop-drops-journal',
+    'a stop closes the journal although the tables lack its rows',
+    'await this.#writeBehind.flush(); await withTimeout(runtime, this.#journal.close()',
+    'await this.#writeBehind.flush().catch(() => {}); await withTimeout(runtime, this.#journal.close()',
+    BY_GRACEFUL_STOP,
+  ),
+  onKeyspace(
+    'recipient-writes-early',
+    'the recipient of a shard stamps its writes earlier than the giver did',
+    'this.#journal.advancePast(since!);',
+    '',
+    BY_GRACEFUL_STOP,
+  ),
+  onKeyspace(
+    'schedules-read-once',
+    'a failed read ends the loading of schedules for good',
+    '1, setScheduleTimers)',
+    '1, (engine) => setScheduleTimers(engine).catch(() => {}))',
+    BY_SCHEDULES,
+  ),
+  onKeyspace(
+    'page-not-repeated',
+    'one time-out restarts the loading of schedules at the first name',
+    '{ tries: 3,',
+    '{ tries: 1,',
+    BY_SCHEDULES,
   ),
 ];

@@ -1,0 +1,36 @@
+/** A server that stops, or gives a shard away, leaves each acknowledged task to the next owner (Q1). */
+import { expect, test } from 'vitest';
+import { wideTableOf } from '../../src/storage/cassandra/wide-tables.ts';
+import { fill, namesOf } from '../engine/support/parking.ts';
+import { inCluster, ROOMY } from './story.ts';
+import { tokenOfRow } from './wide-column/memory-database.ts';
+
+const CLUSTER = { servers: 1, shards: 2, timeScale: 1_000, ...ROOMY };
+
+test('a partition lacks a quorum during the stop', () =>
+  inCluster(CLUSTER, async ({ queue, loop, servers, running, data }) => {
+    await fill(queue, ['t']);
+    await loop.sleep(3_000);
+    data.hasQuorum = (token) => token !== tokenOfRow(wideTableOf('task'), { topic: 't', segment: 0 });
+    await fill(queue, ['t']);
+    await servers.stop(running[0]!, { isReplaced: false });
+    servers.add();
+    await loop.sleep(90_000);
+    data.hasQuorum = () => true;
+    await servers.untilHealthy();
+    expect(await servers.direct((queue) => queue.lease({ max: 10, waitMs: 1_000 }))).toHaveLength(2);
+  }));
+
+test("the recipient's clock is behind the giver's, after the database's clock was set back", () =>
+  inCluster({ ...CLUSTER, keyspaceFaults: ['database clock'] }, async ({ queue, loop, servers, cassandra }) => {
+    const topics = namesOf('t/', 6);
+    cassandra.clockErrors.fill(60_000);
+    await loop.sleep(20_000);
+    await fill(queue, topics);
+    cassandra.clockErrors.fill(0);
+    await servers.start(1);
+    await fill(servers.running[1]!.queue, topics);
+    await servers.stopAll();
+    await servers.start(1);
+    expect(await servers.direct((queue) => queue.lease({ max: 100, waitMs: 1_000 }))).toHaveLength(12);
+  }));
