@@ -1,5 +1,6 @@
 /** Creates a queue: opens the store at an address, and starts the engine and the connection to peers. */
 
+import { setTimeout as sleep } from 'node:timers/promises';
 import { getHeapStatistics } from 'node:v8';
 import { type Environment, type ScannerOptions, systemEnvironment } from './api/environment.ts';
 import { Keyring } from './api/keys.ts';
@@ -88,9 +89,13 @@ const OPEN_FIELDS: ReadonlySet<string> = new Set<keyof OpenOptions>([
   'environment',
 ]);
 
+/** How long `openQueue` waits for the tasks that have become due while no program ran. */
+const CATCH_UP_MS = 5_000;
+
 /**
- * Opens or creates a store, and starts a queue on it. If a Cassandra cluster cannot be reached, the queue refuses calls
- * with `store-unavailable`.
+ * Opens or creates a store, and starts a queue on it. It waits up to five seconds until overdue delayed tasks, retries
+ * and firings of schedules are ready. If a Cassandra cluster cannot be reached, the queue refuses calls with
+ * `store-unavailable`.
  *
  * After any of these errors, the store is unchanged:
  *
@@ -109,7 +114,19 @@ export async function openQueue(options: OpenOptions): Promise<Queue> {
     await queue.stop();
     throw error;
   }
+  await catchUp(queue);
   return queue;
+}
+
+/**
+ * Gives the services time for overdue work. Otherwise a program that stops after its first empty lease would never get
+ * those tasks. This uses real timers, because the queue's clock may be one that only a test moves.
+ */
+async function catchUp(queue: EngineQueue | ClusterQueue): Promise<void> {
+  const deadline = performance.now() + CATCH_UP_MS;
+  while (!queue.isCaughtUp && performance.now() < deadline) await sleep(1);
+  // Ignores a failure, such as a full disk. The timer reader stores its position later too, and logs the error then.
+  queue.storeTimerPositions().catch(() => {});
 }
 
 function hostAndPort(address = '127.0.0.1:0'): [host: string, port: number] {

@@ -152,6 +152,13 @@ export class ClusterQueue extends RoutedQueue implements Queue {
 
   reachableAt = (address: string) => this.#self.reachableAt(address);
   readiness = () => this.#self.readiness();
+  storeTimerPositions = async () => this.#self.session?.queue.storeTimerPositions();
+
+  /** Whether each shard has an owner, and this server has caught up with its own. Also true without a database. */
+  get isCaughtUp(): boolean {
+    const { session } = this.#self;
+    return session === null || (session.members.isComplete && session.queue.isCaughtUp);
+  }
 
   stop(): Promise<void> {
     this.#revocations?.stop();

@@ -332,6 +332,21 @@ export class EngineQueue extends QueueBase implements Queue {
     return this.#stopped;
   }
 
+  /** Whether the services have made ready all tasks that are due: delayed tasks, retries, and firings of schedules. */
+  get isCaughtUp(): boolean {
+    const { scheduler, schedules } = this.#engine;
+    const { timerReader, leaseReaper, delayedPromoter, scheduleLoader, scheduleRunner } = this.#services;
+    const jobs = [timerReader, leaseReaper, delayedPromoter, scheduleLoader, scheduleRunner];
+    return (
+      jobs.every(({ isIdle }) => isIdle) && ![...Object.values(scheduler.timers), schedules].some(({ isDue }) => isDue)
+    );
+  }
+
+  /** Stores how far the timer index was read, so that the next program need not read that part again. */
+  storeTimerPositions(): Promise<void> {
+    return this.#run(() => this.#engine.timerReader.storePositions());
+  }
+
   /** Whether a call or a service is at work. `stop` waits for those. */
   get isBusy(): boolean {
     return this.#running > 0;

@@ -1,6 +1,7 @@
 /** Programs that embed the queue and live only for seconds must still get their work done, and leave nothing behind. */
 import { expect, test } from 'vitest';
-import { JOURNAL, SERVER, WAKE } from '../../src/storage/cassandra/wide-tables.ts';
+import type { ClusterQueue } from '../../src/cluster/queue.ts';
+import { JOURNAL, SERVER, WAKE, wideTableOf } from '../../src/storage/cassandra/wide-tables.ts';
 import { namesOf } from '../engine/support/parking.ts';
 import { ackAll } from '../support/queue.ts';
 import { inCluster, ROOMY, type Story } from './story.ts';
@@ -57,4 +58,24 @@ test('daily programs keep up with the timer index', () =>
     }
     const periods = data.rowsOf(WAKE).map(({ period }) => (period as number) * HOUR_MS);
     expect(servers.clock - Math.min(...periods)).toBeLessThan(2 * DAY_MS);
+  }));
+
+test('programs that stop right after they have caught up get their tasks, and keep their position', () =>
+  inCluster({ ...CLUSTER, topicBytes: 0 }, async ({ loop, servers, cassandra, data }) => {
+    cassandra.faults.delay = () => 2;
+    for (let week = 0; week < 5; week++) {
+      await servers.direct((queue) => queue.enqueue(`week/${week}`, { payload: 1, delayMs: 6 * DAY_MS }));
+      await servers.stop(servers.running[0]!, { isReplaced: false });
+      await loop.sleep(7 * DAY_MS);
+      servers.add();
+      // Does what `openQueue` does.
+      const queue = () => servers.running[0]?.queue as ClusterQueue | undefined;
+      while (!queue()?.isCaughtUp) await loop.sleep(1);
+      void queue()!.storeTimerPositions();
+      await ackAll(queue()!, await queue()!.lease());
+      expect((await queue()!.topic('*')).counts).toMatchObject({ ready: 0, delayed: 0 });
+    }
+    await servers.stopAll();
+    const positions = data.rowsOf(wideTableOf('prefixCount')).flatMap(({ timersFrom }) => (timersFrom as number) ?? []);
+    expect(servers.clock - Math.min(...positions)).toBeLessThan(2 * DAY_MS);
   }));

@@ -226,6 +226,12 @@ export class TimerReader {
     return timers.isBehind;
   }
 
+  /** Stores the position in each shard now, without the usual pause. */
+  async storePositions(): Promise<void> {
+    for (const timers of this.#shards.values()) timers.storedAt = Number.NEGATIVE_INFINITY;
+    await Promise.all([...this.#shards].map(([shard, timers]) => this.#storePosition(shard, timers)));
+  }
+
   /** Keeps a timer in `loading` until its topic's slow load ends, so that the stored position cannot pass the timer. */
   async #followLoad(shard: number, timers: ShardTimers, timer: TimerEntry, load: Promise<boolean>): Promise<void> {
     timers.loading.add(timer);

@@ -41,6 +41,11 @@ export class TimerQueue<K> {
     return this.#timers.size;
   }
 
+  /** Whether a timer is due, and about to fire. */
+  get isDue(): boolean {
+    return this.#armedAt <= this.#env.now();
+  }
+
   has(key: K): boolean {
     return this.#timers.has(key);
   }

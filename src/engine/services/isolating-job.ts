@@ -36,6 +36,11 @@ export class IsolatingJob implements Service {
     return this.#isolated.backlog;
   }
 
+  /** Whether no healthy key is queued or running. */
+  get isIdle(): boolean {
+    return this.#healthy.isIdle;
+  }
+
   get systemTimers(): readonly SystemTimer[] {
     return [...this.#healthy.systemTimers, ...this.#isolated.systemTimers];
   }

@@ -100,6 +100,11 @@ export class KeyedJob implements Service, SystemTimer {
     return this.#waiting.size;
   }
 
+  /** Whether no key is queued or running. Keys in their back-off do not count. */
+  get isIdle(): boolean {
+    return this.#waiting.size + this.#running.size === 0;
+  }
+
   /** Whether a key is queued, running, or in its back-off. */
   has(key: string): boolean {
     return this.#waiting.has(key) || this.#running.has(key) || this.#retries.has(key);
