@@ -185,13 +185,13 @@ export const pageOf = <T extends Paged>(rows: readonly Rows[T][], limit: number)
   last: rows.length < limit ? null : (rows.at(-1) as KeyOf<T>),
 });
 
-/** How `pagesOf` repeats a read that times out. The pause lets the partition's circuit breaker close. */
+/** How `pagesOf` repeats a failed read. The pause lets the partition's circuit breaker close. */
 const PAGE_RETRY = { tries: 3, pauseMs: 500 };
 
 /**
  * Yields all pages of `readPage`.
- * @param runtime if given, a page after the first is read again after a time-out. Otherwise a caller that begins anew
- *   after each error might never get through a long table
+ * @param runtime if given, a page after the first is read again if the store is unavailable. Otherwise a caller that
+ *   begins anew after each error might never get through a long table
  */
 export async function* pagesOf<T extends Paged>(
   store: Pick<Store, 'readPage' | 'shards'>,
@@ -203,7 +203,7 @@ export async function* pagesOf<T extends Paged>(
     try {
       return await store.readPage(table, after, limit);
     } catch (error) {
-      if (runtime === undefined || tries === 1 || !(error instanceof PartitionTimeoutError)) throw error;
+      if (runtime === undefined || tries === 1 || !(error instanceof StoreUnavailableError)) throw error;
       await pause(runtime, PAGE_RETRY.pauseMs);
       return read(after, tries - 1);
     }
