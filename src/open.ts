@@ -114,7 +114,7 @@ export async function openQueue(options: OpenOptions): Promise<Queue> {
     await queue.stop();
     throw error;
   }
-  await catchUp(queue);
+  await catchUp(queue, options.log);
   return queue;
 }
 
@@ -122,9 +122,10 @@ export async function openQueue(options: OpenOptions): Promise<Queue> {
  * Gives the services time for overdue work. Otherwise a program that stops after its first empty lease would never get
  * those tasks. This uses real timers, because the queue's clock may be one that only a test moves.
  */
-async function catchUp(queue: EngineQueue | ClusterQueue): Promise<void> {
+export async function catchUp(queue: EngineQueue | ClusterQueue, log: QueueLogger = silentLogger): Promise<void> {
   const deadline = performance.now() + CATCH_UP_MS;
-  while (!queue.isCaughtUp && performance.now() < deadline) await sleep(1);
+  while (queue.isCatchingUp && performance.now() < deadline) await sleep(1);
+  if (queue.isCatchingUp) log.warn({ waitedMs: CATCH_UP_MS }, 'overdue tasks are not all ready yet; lease with waitMs');
   // Ignores a failure, such as a full disk. The timer reader stores its position later too, and logs the error then.
   queue.storeTimerPositions().catch(() => {});
 }

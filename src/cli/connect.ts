@@ -31,7 +31,7 @@ export async function connect(flags: Flags, env: Environment): Promise<Connectio
   const { address, options } = readStoreSettings(flags, env);
   if (address.kind === 'sqlite' && !existsSync(address.path)) throw noStore(address);
   // A lazy import, so that commands to a running server start faster.
-  const { openLocalQueue } = await import('../open.ts');
+  const { catchUp, openLocalQueue } = await import('../open.ts');
   const { tls } = readCallerTls(readSettings(CALL_SETTINGS, flags, env), flags);
   const { maxPayloadBytes, maxStoreBytes } = readSettings(['maxPayloadBytes', 'maxStoreBytes'], {}, env);
   const limits = {
@@ -49,6 +49,7 @@ export async function connect(flags: Flags, env: Environment): Promise<Connectio
     await queue.stop();
     throw new CommandError(`${address.text} cannot be used now: ${reasons.join('; ')}`);
   }
+  await catchUp(queue);
   return { queue, status: () => readStatus(queue), close: () => queue.stop() };
 }
 

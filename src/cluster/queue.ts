@@ -154,10 +154,10 @@ export class ClusterQueue extends RoutedQueue implements Queue {
   readiness = () => this.#self.readiness();
   storeTimerPositions = async () => this.#self.session?.queue.storeTimerPositions();
 
-  /** Whether each shard has an owner, and this server has caught up with its own. Also true without a database. */
-  get isCaughtUp(): boolean {
+  /** Whether a shard still lacks an owner, or this server is catching up with its own shards. */
+  get isCatchingUp(): boolean {
     const { session } = this.#self;
-    return session === null || (session.members.isComplete && session.queue.isCaughtUp);
+    return session !== null && (!session.members.isComplete || session.queue.isCatchingUp);
   }
 
   stop(): Promise<void> {

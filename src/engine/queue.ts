@@ -332,13 +332,18 @@ export class EngineQueue extends QueueBase implements Queue {
     return this.#stopped;
   }
 
-  /** Whether the services have made ready all tasks that are due: delayed tasks, retries, and firings of schedules. */
-  get isCaughtUp(): boolean {
-    const { scheduler, schedules } = this.#engine;
+  /**
+   * Whether the services are still making due tasks ready: delayed tasks, retries, and firings of schedules. False while
+   * the store refuses commits, because waiting would not help.
+   */
+  get isCatchingUp(): boolean {
+    const { scheduler, schedules, shards, commits } = this.#engine;
     const { timerReader, leaseReaper, delayedPromoter, scheduleLoader, scheduleRunner } = this.#services;
-    const jobs = [timerReader, leaseReaper, delayedPromoter, scheduleLoader, scheduleRunner];
+    if (commits.isFailing) return false;
     return (
-      jobs.every(({ isIdle }) => isIdle) && ![...Object.values(scheduler.timers), schedules].some(({ isDue }) => isDue)
+      [...shards.served].some((shard) => !shards.isEntered(shard)) ||
+      [timerReader, leaseReaper, delayedPromoter, scheduleLoader, scheduleRunner].some(({ isIdle }) => !isIdle) ||
+      [...Object.values(scheduler.timers), schedules].some(({ isDue }) => isDue)
     );
   }
 

@@ -4,8 +4,10 @@ import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { describe, expect, it } from 'vitest';
+import { systemEnvironment } from '../../src/api/environment.ts';
 import { createProgram } from '../../src/cli/command-tree.ts';
 import { SERVER_SETTINGS, SETTINGS } from '../../src/cli/config/settings.ts';
+import { openQueue } from '../../src/index.ts';
 import { serverForFile } from '../http/support/server.ts';
 import { tempDirForFile } from '../support/temp.ts';
 import { failed, printed, runHere, storeWith, words } from './support/commands.ts';
@@ -328,6 +330,15 @@ describe('with --store', () => {
     expect(await onStore('task', 'a', id)).toMatchObject({ state: 'done', result: 1 });
     expect(await onStore('topics')).toMatchObject({ topics: [{ topic: 'a' }] });
     expect(await onStore('status')).toMatchObject({ queue: { store: expect.any(String) } });
+  });
+
+  it('leases a task that has become due while no program ran', async () => {
+    const store = `sqlite:${join(directory, 'overdue.db')}`;
+    const anHourAgo = { ...systemEnvironment(), now: () => Date.now() - 3_600_000 };
+    const queue = await openQueue({ store, environment: anHourAgo });
+    await queue.enqueue('a', { payload: 1, delayMs: 60_000 });
+    await queue.stop();
+    expect(JSON.parse((await run(['lease', 'a', '--store', store, '--json'])).out).tasks).toHaveLength(1);
   });
 
   it('obeys the limit on payloads in the environment', async () => {

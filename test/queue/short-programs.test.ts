@@ -1,14 +1,13 @@
 /** A program that opens a store, leases without waiting, and stops, gets the tasks that have become due since its last run. */
 import { expect, test } from 'vitest';
 import { systemEnvironment } from '../../src/api/environment.ts';
-import { silentLogger } from '../../src/api/logger.ts';
 import { openQueue } from '../../src/index.ts';
 import { tempStore } from '../support/temp.ts';
 
-test('the first lease gets delayed tasks, tasks whose lease has run out, and firings', async () => {
+test('on SQLite, the first lease gets delayed tasks, tasks whose lease has run out, and firings', async () => {
   const store = tempStore();
   const openAt = (time: string) => {
-    const [system, aheadMs] = [systemEnvironment(silentLogger), Date.parse(time) - Date.now()];
+    const [system, aheadMs] = [systemEnvironment(), Date.parse(time) - Date.now()];
     return openQueue({ store, environment: { ...system, now: () => system.now() + aheadMs } });
   };
   const first = await openAt('2030-01-01T00:10:00Z');

@@ -70,7 +70,7 @@ test('programs that stop right after they have caught up get their tasks, and ke
       servers.add();
       // Does what `openQueue` does.
       const queue = () => servers.running[0]?.queue as ClusterQueue | undefined;
-      while (!queue()?.isCaughtUp) await loop.sleep(1);
+      while (queue()?.isCatchingUp !== false) await loop.sleep(1);
       void queue()!.storeTimerPositions();
       await ackAll(queue()!, await queue()!.lease());
       expect((await queue()!.topic('*')).counts).toMatchObject({ ready: 0, delayed: 0 });

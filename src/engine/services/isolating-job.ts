@@ -36,9 +36,9 @@ export class IsolatingJob implements Service {
     return this.#isolated.backlog;
   }
 
-  /** Whether no healthy key is queued or running. */
+  /** Whether no key is queued or running. Keys in their back-off do not count. */
   get isIdle(): boolean {
-    return this.#healthy.isIdle;
+    return this.#healthy.isIdle && this.#isolated.isIdle;
   }
 
   get systemTimers(): readonly SystemTimer[] {
