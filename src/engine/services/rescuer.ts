@@ -289,44 +289,52 @@ export class Rescuer {
    * read at `wakeAt`, so it would miss the task.
    */
   async #hiddenSymptoms(key: KeyOf<'delayed'>): Promise<readonly Symptom[]> {
+    const { engine } = this.#context;
+    if (!(await engine.step(key.topic, () => this.#logHiding(key)).catch(ignoreDamage))) return [];
+    const what = 'the due time of delayed tasks';
+    return [{ kind: 'timers', topic: key.topic, what, evidence: [key.uid], repair: () => this.#reveal(key) }];
+  }
+
+  /** The log of a hidden delayed task. Null: the task is gone, or not hidden. Call it in a decision. */
+  #logHiding(key: KeyOf<'delayed'>): Log | null {
+    const { state } = this.#context.engine;
+    const log = state.topic(key.topic).log(DELAYED_TIER);
+    return log.topic.damage === null && isBeforeWakeUp(key, log) && state.get('delayed', key) !== null ? log : null;
+  }
+
+  /** Moves a log's `wakeAt` back to a hidden task, if its checkpoint counts that task. @returns whether it did */
+  async #reveal(key: KeyOf<'delayed'>): Promise<boolean> {
     const { engine, warn } = this.#context;
     const { state, scheduler } = engine;
-    const hidingLog = (): Log | null => {
-      const log = state.topic(key.topic).log(DELAYED_TIER);
-      return log.topic.damage === null && isBeforeWakeUp(key, log) && state.get('delayed', key) !== null ? log : null;
-    };
-    const repair = async (): Promise<boolean> => {
-      const before = await engine.step(key.topic, hidingLog);
-      if (before === null) return false;
-      const { version } = before;
-      const stored = await this.#countDelayed(before);
-      return engine.step(key.topic, () => {
-        const log = hidingLog();
-        // The count is exact only if the log has not changed meanwhile. Otherwise the next pass tries again.
-        if (log?.version !== version || state.changedTopics.has(log.topic)) return false;
-        // A surplus row may be that of an ended task, whose deletion the store has lost. That task must not run.
-        if (stored > log.delayed) {
-          state.undo.afterDecision(() => warn({ topic: key.topic, stored, counted: log.delayed }, SURPLUS_ROWS));
-          return false;
-        }
-        state.edit(log).wakeAt = key.dueAt;
-        state.undo.afterDecision(() => scheduler.addDelayed(log.topic, key.dueAt));
-        return true;
-      });
-    };
-    if (!(await engine.step(key.topic, hidingLog).catch(ignoreDamage))) return [];
-    const what = 'the due time of delayed tasks';
-    return [{ kind: 'timers', topic: key.topic, what, evidence: [key.uid], repair }];
+    const before = await engine.step(key.topic, () => this.#logHiding(key));
+    if (before === null) return false;
+    const { version } = before;
+    const stored = await this.#countDelayed(before);
+    return engine.step(key.topic, () => {
+      const log = this.#logHiding(key);
+      // The count is exact only if the log has not changed meanwhile. Otherwise the next pass tries again.
+      if (log?.version !== version || state.changedTopics.has(log.topic)) return false;
+      // A surplus row may be that of an ended task, whose deletion the store has lost. That task must not run.
+      if (stored > log.delayed) {
+        state.undo.afterDecision(() => warn({ topic: key.topic, stored, counted: log.delayed }, SURPLUS_ROWS));
+        return false;
+      }
+      state.edit(log).wakeAt = key.dueAt;
+      state.undo.afterDecision(() => scheduler.addDelayed(log.topic, key.dueAt));
+      return true;
+    });
   }
 
   /** Counts the stored rows of a log of delayed tasks, without caching them. It gives up if the log changes. */
   async #countDelayed(log: Log): Promise<number> {
     const { loader, steps } = this.#context.engine;
     const { version, topic } = log;
-    let [count, from]: [number, KeyOf<'delayed'> | null] = [0, { topic: topic.name, dueAt: 0, uid: '' }];
+    let count = 0;
+    let from: KeyOf<'delayed'> | null = { topic: topic.name, dueAt: 0, uid: '' };
     while (from !== null && log.version === version) {
       const { rows, next } = await loader.readDelayed(log, from, steps.rows);
-      [count, from] = [count + rows.length, next];
+      count += rows.length;
+      from = next;
       await steps.turn();
     }
     return count;
