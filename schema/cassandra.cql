@@ -162,7 +162,7 @@ CREATE TABLE IF NOT EXISTS ebbmark.delayed (
   AND compaction = {'class': 'LeveledCompactionStrategy', 'unchecked_tombstone_compaction': 'true'}
   AND gc_grace_seconds = 864000;
 
--- Settings for all topics below a prefix. Each server reads all rows when the version of slot 0 has changed.
+-- Settings for all topics below a prefix. Each server keeps a copy. Slot 0 counts and lists the changes.
 CREATE TABLE IF NOT EXISTS ebbmark.prefix (
   shard bigint,                        -- Always 0: the table is one partition.
   slot bigint,                         -- The number of the row. Rows are reused instead of deleted, so they leave no tombstones.
@@ -172,6 +172,7 @@ CREATE TABLE IF NOT EXISTS ebbmark.prefix (
   settings text,                       -- The settings, as JSON.
   generation bigint,                   -- The number of purges that freed the message ids below the prefix.
   revision bigint,                     -- The version of slot 0 at the last change of the settings ordered and retentionMs.
+  recent text,                         -- Only in slot 0: the latest changes, oldest first, as "slot:version slot:version".
   PRIMARY KEY ((shard), slot)
 ) WITH comment = 'Leveled compaction: one partition is read as a list. Grace of ten days: a deleted row must not come back. Do not raise it.'
   AND compaction = {'class': 'LeveledCompactionStrategy', 'unchecked_tombstone_compaction': 'true'}

@@ -162,7 +162,7 @@ CREATE TABLE topic (
   PRIMARY KEY (topic)
 ) STRICT, WITHOUT ROWID;
 
--- Settings for all topics below a prefix. Each server reads all rows when the version of slot 0 has changed.
+-- Settings for all topics below a prefix. Each server keeps a copy. Slot 0 counts and lists the changes.
 CREATE TABLE prefix (
   slot INTEGER NOT NULL,               -- The number of the row. Rows are reused instead of deleted, so they leave no tombstones.
   version INTEGER NOT NULL,            -- 1 for a new row. Each change adds 1.
@@ -171,6 +171,7 @@ CREATE TABLE prefix (
   settings TEXT NOT NULL,              -- The settings, as JSON.
   generation INTEGER NOT NULL,         -- The number of purges that freed the message ids below the prefix.
   revision INTEGER NOT NULL,           -- The version of slot 0 at the last change of the settings ordered and retentionMs.
+  recent TEXT NOT NULL,                -- Only in slot 0: the latest changes, oldest first, as "slot:version slot:version".
   PRIMARY KEY (slot)
 ) STRICT, WITHOUT ROWID;
 

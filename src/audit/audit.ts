@@ -86,8 +86,9 @@ async function checkSettings<T extends 'topic' | 'prefix'>(
   const after = { ...before, version: before.version + 1, settings: JSON.stringify(FALLBACK_SETTINGS) };
   await audit.repair({ table, before, after } as Change);
   // Each change of a prefix must increment the version of the row `PREFIXES_VERSION`. A repair is such a change.
+  // Without the list of recent changes, each server reads all rows.
   const [count] = table === 'prefix' ? await audit.store.read('prefix', [PREFIXES_VERSION]) : [];
-  if (count) await audit.repair({ table: 'prefix', before: count, after: changed(count, {}) });
+  if (count) await audit.repair({ table: 'prefix', before: count, after: changed(count, { recent: '' }) });
 }
 
 /** Checks the sums of prefixes against the checkpoints. Skips the check while any checkpoint is wrong. */

@@ -226,6 +226,8 @@ export const KNOBS = {
   emptyPrefixMs: 60_000,
   /** The period at which a server reads the settings of prefixes, in case it has missed a change. */
   prefixRefreshMs: 2_000,
+  /** The number of changes of prefixes that the store lists. A server that is further behind reads all prefixes. */
+  recentPrefixChanges: 200,
   /** The period at which the outcomes of a schedule's tasks are copied into its row (`run-recorder.ts`). */
   runRecorderMs: RECORD_RUNS_MS,
   /** The number of schedules in one read. Each row has a payload, so a read takes up to 4 MiB. */

@@ -160,7 +160,7 @@ const DEFINITIONS = {
     },
   },
   prefix: {
-    about: 'Settings for all topics below a prefix. Each server reads all rows when the version of slot 0 has changed.',
+    about: 'Settings for all topics below a prefix. Each server keeps a copy. Slot 0 counts and lists the changes.',
     key: ['slot'],
     within: 0,
     columns: {
@@ -171,6 +171,7 @@ const DEFINITIONS = {
       settings: ['text', 'The settings, as JSON.'],
       generation: ['integer', 'The number of purges that freed the message ids below the prefix.'],
       revision: ['integer', 'The version of slot 0 at the last change of the settings ordered and retentionMs.'],
+      recent: ['text', 'Only in slot 0: the latest changes, oldest first, as "slot:version slot:version".'],
     },
   },
   prefixCount: {

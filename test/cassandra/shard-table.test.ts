@@ -6,7 +6,16 @@ import { serversOf } from '../../src/storage/cassandra/shard-table.ts';
 import { SERVER, SHARD } from '../../src/storage/cassandra/wide-tables.ts';
 import { memoryKeyspace } from './memory-keyspace.ts';
 
-const PREFIX = { slot: 1, incarnation: 1, prefix: 'a/*', version: 1, settings: '{}', generation: 0, revision: 1 };
+const PREFIX = {
+  slot: 1,
+  incarnation: 1,
+  prefix: 'a/*',
+  version: 1,
+  settings: '{}',
+  generation: 0,
+  revision: 1,
+  recent: '',
+};
 const ROUND = { shard: 0, slot: 0, version: 1, selection: '*', nextTopic: 'a', startedAt: 1, storedAt: 1 };
 
 /** The stores of two servers. The first owns all shards. */

@@ -54,7 +54,16 @@ test.each(['{', 'null', '{"weight":0}'])(
   async (settings) => {
     const server = await started();
     for (const topic of ['a', 'b', 'p/c']) await server.queue.enqueue(topic, { payload: topic });
-    const prefix = { version: 1, settings, generation: 0, slot: 1, incarnation: 1, prefix: 'p/*', revision: 0 };
+    const prefix = {
+      version: 1,
+      settings,
+      generation: 0,
+      slot: 1,
+      incarnation: 1,
+      prefix: 'p/*',
+      revision: 0,
+      recent: '',
+    };
     await insertAll(server.store, 'topic', [topicWith(settings)]);
     await insertAll(server.store, 'prefix', [prefix]);
     const queue = await server.start();

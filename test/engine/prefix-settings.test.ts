@@ -34,22 +34,36 @@ async function start() {
   return { server, owner, peer, ownerStore, refresh };
 }
 
-test('a server reads the settings of all prefixes only after a change', async () => {
+test('a server reads only the prefixes that have changed', async () => {
   const { owner, refresh } = await start();
   expect(await refresh()).toEqual({ pages: 0, isPaused: false });
+  for (const round of [1, 2]) {
+    for (let job = 1; job < KNOBS.recentPrefixChanges; job++) await owner.configure(`q/${job}/*`, { weight: round });
+    await owner.configure('p/*', { paused: round === 1 });
+    expect(await refresh()).toEqual({ pages: 0, isPaused: round === 1 });
+  }
+});
+
+test('a server reads all prefixes once if it has missed more changes than the store lists', async () => {
+  const { owner, refresh } = await start();
   await owner.pause('p/*');
-  expect(await refresh()).toEqual({ pages: 1, isPaused: true });
+  for (let job = 0; job < KNOBS.recentPrefixChanges; job++) await owner.pause(`q/${job}/*`);
+  const pages = Math.ceil((KNOBS.recentPrefixChanges + 2) / KNOBS.sharedPageRows);
+  expect(await refresh()).toEqual({ pages, isPaused: true });
   expect(await refresh()).toEqual({ pages: 0, isPaused: true });
 });
 
-test('a server finds a row that reaches the tables after the version', async () => {
+test.each([
+  { recent: '1:1', pages: 0 },
+  { recent: '', pages: 1 },
+])('a server finds a row that reaches the tables after the version, with $recent listed', async ({ recent, pages }) => {
   const { ownerStore, refresh } = await start();
   const insert = (row: Partial<PrefixRow>) =>
     ownerStore.commit([put('prefix', null, { ...FREE_SLOT, slot: 1, version: 1, ...row })], []);
-  await insert(PREFIXES_VERSION);
+  await insert({ ...PREFIXES_VERSION, recent });
   await refresh();
   await insert({ prefix: 'p/*', settings: '{"paused":true}' });
-  expect(await refresh()).toEqual({ pages: 1, isPaused: true });
+  expect(await refresh()).toEqual({ pages, isPaused: true });
 });
 
 const PAUSED = { ...FREE_SLOT, slot: 1, version: 1, incarnation: 1, prefix: 'p/*', settings: '{"paused":true}' };

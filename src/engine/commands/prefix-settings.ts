@@ -8,7 +8,7 @@ import { parseSettings } from '../../core/settings.ts';
 import { pagesOf } from '../../storage/store.ts';
 import type { PrefixRow } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
-import { FREE_SLOT, PREFIXES_VERSION } from '../state/prefix-slots.ts';
+import { appendRecent, FREE_SLOT, PREFIXES_VERSION, parseRecent } from '../state/prefix-slots.ts';
 
 /** Returns the sequence number of the next change of any prefix. Call it in the decision that makes the change. */
 export const nextChange = ({ state }: Engine): number => (state.get('prefix', PREFIXES_VERSION)?.version ?? 0) + 1;
@@ -50,16 +50,19 @@ export function changePrefix(
   undo.afterDecision(() => cleanLater(engine, prefix));
 }
 
-/** Overwrites a slot (a reusable row of the table `prefix`), and raises the version of the row `PREFIXES_VERSION`. */
+/** Overwrites a slot (a reusable row of the table `prefix`), and records the change in the row `PREFIXES_VERSION`. */
 export function putSlot(engine: Engine, slot: number, columns: typeof FREE_SLOT): void {
   const { state, env } = engine;
   const prefix = columns.prefix || state.prefixes.slots.get(slot)!.prefix;
-  const put = (key: { slot: number }, values: typeof FREE_SLOT): void => {
+  const put = (key: { slot: number }, values: typeof FREE_SLOT): number => {
     const before = state.get('prefix', key);
-    state.put('prefix', before, { ...values, ...key, version: (before?.version ?? 0) + 1 });
+    const version = (before?.version ?? 0) + 1;
+    state.put('prefix', before, { ...values, ...key, version });
+    return version;
   };
-  put({ slot }, columns);
-  put(PREFIXES_VERSION, FREE_SLOT);
+  const version = put({ slot }, columns);
+  const recent = appendRecent(state.get('prefix', PREFIXES_VERSION)?.recent ?? '', { slot, version });
+  put(PREFIXES_VERSION, { ...FREE_SLOT, recent });
   // If this change is rolled back, reschedules the prefix's topics with the restored settings. This cannot be left to
   // the caller, which may time out before the rollback.
   state.undo.record(() => env.soon(() => void reschedulePrefix(engine, prefix)));
@@ -72,15 +75,37 @@ export function cleanLater({ state, emptyPrefixes, env }: Engine, prefix: string
   emptyPrefixes.set(prefix, env.now() + KNOBS.emptyPrefixMs);
 }
 
-/** Reads the settings of all prefixes, unless none has changed since the last read. */
+/** Brings this server's copy of the settings of prefixes up to date with the store. */
 export async function refreshPrefixes(engine: Engine, log: QueueLogger): Promise<void> {
+  if (!(await readChangedSlots(engine, log))) await readAllSlots(engine, log);
+}
+
+/**
+ * Reads only the slots that have changed since the last refresh, so that a failover does not wait for all prefixes.
+ * @returns false if the store's list of recent changes does not tell which slots those are
+ */
+async function readChangedSlots(engine: Engine, log: QueueLogger): Promise<boolean> {
   const { prefixes } = engine.state;
-  // Skips the full read if the stored change counter is the same as at the last refresh (`refreshedVersion`). That test
-  // is unsafe if the change with that number was rolled back, because a later change may reuse the number.
-  if (prefixes.refreshedVersion !== null && prefixes.refreshedVersion <= prefixes.slots.changes) {
-    const [marker] = await engine.store.read('prefix', [PREFIXES_VERSION]);
-    if ((marker?.version ?? 0) === prefixes.refreshedVersion) return;
-  }
+  const { slots, refreshedVersion: since } = prefixes;
+  // If the change with the number `since` was rolled back, another change may have reused that number.
+  if (since === null || since > slots.changes) return false;
+  const [counter] = await engine.store.read('prefix', [PREFIXES_VERSION]);
+  const version = counter?.version ?? 0;
+  if (version === since) return true;
+  const recent = parseRecent(counter?.recent ?? '');
+  if (version < since || version - since > recent.length) return false;
+
+  const missed = recent.filter((change) => slots.isNewer(change));
+  const keys = Array.from(new Set(missed.map(({ slot }) => slot)), (slot) => ({ slot }));
+  for (const row of await engine.store.read('prefix', keys)) if (row !== null) await applyStored(engine, row, log);
+  // A changed row has not reached the tables yet. The next refresh reads it again.
+  if (missed.some((change) => slots.isNewer(change))) return true;
+  if (slots.changes < version) return false;
+  prefixes.refreshedVersion = version;
+  return true;
+}
+
+async function readAllSlots(engine: Engine, log: QueueLogger): Promise<void> {
   let [version, changes] = [0, 0];
   for await (const page of pagesOf(engine.store, 'prefix', engine.env)) {
     for (const row of page) {
@@ -89,17 +114,19 @@ export async function refreshPrefixes(engine: Engine, log: QueueLogger): Promise
         continue;
       }
       changes += row.version;
-      if (prefixes.slots.isNewer(row) && parseSettings(row.settings) === null)
-        log.error(
-          { prefix: row.prefix },
-          'paused a prefix whose settings are unreadable; set them again, and resume it',
-        );
-      await applyPrefix(engine, row);
+      await applyStored(engine, row, log);
     }
   }
   // Marks the refresh as complete only if it has seen all changes. `version` counts the changes made, and `changes`
   // counts those in the rows just read. If a changed row has not reached the tables yet, the next refresh reads again.
-  if (changes >= version) prefixes.refreshedVersion = version;
+  if (changes >= version) engine.state.prefixes.refreshedVersion = version;
+}
+
+/** Like `applyPrefix`, for a row from the store, which may be damaged. */
+function applyStored(engine: Engine, row: PrefixRow, log: QueueLogger): Promise<void> {
+  if (engine.state.prefixes.slots.isNewer(row) && parseSettings(row.settings) === null)
+    log.error({ prefix: row.prefix }, 'paused a prefix whose settings are unreadable; set them again, and resume it');
+  return applyPrefix(engine, row);
 }
 
 /** Applies a row of the table `prefix` to the topics, unless this server has the same or a newer row. */

@@ -5,16 +5,31 @@
  * Slots are reused instead of deleted, because each server reads the whole table. On Cassandra, each deleted row would
  * leave a tombstone for ten days, and slow that read down.
  */
+import { KNOBS } from '../../core/knobs.ts';
 import type { PrefixRow } from '../../storage/tables.ts';
 
 /**
  * The key of the row that counts the changes of the table `prefix`. Its version rises with each change of any other
- * row, so it equals the sum of their versions.
+ * row, so it equals the sum of their versions. Its column `recent` lists the latest of these changes.
  */
 export const PREFIXES_VERSION = { slot: 0 };
 
 /** The columns of a slot that no prefix uses. */
-export const FREE_SLOT = { prefix: '', incarnation: 0, settings: '{}', generation: 0, revision: 0 };
+export const FREE_SLOT = { prefix: '', incarnation: 0, settings: '{}', generation: 0, revision: 0, recent: '' };
+
+/** A change of a slot, which gave its row this version. */
+export type SlotChange = Pick<PrefixRow, 'slot' | 'version'>;
+
+/** Parses the column `recent` of the row `PREFIXES_VERSION`. The oldest change comes first. */
+export const parseRecent = (recent: string): SlotChange[] =>
+  Array.from(recent.matchAll(/(\d+):(\d+)/g), ([, slot, version]) => ({
+    slot: Number(slot),
+    version: Number(version),
+  }));
+
+/** Appends a change to the column `recent`, and drops the oldest one if the list is full. */
+export const appendRecent = (recent: string, { slot, version }: SlotChange): string =>
+  `${recent} ${slot}:${version}`.trim().split(' ').slice(-KNOBS.recentPrefixChanges).join(' ');
 
 /** One server's copy of the slots. Their rows may arrive in any order. */
 export class PrefixSlots {
@@ -48,7 +63,7 @@ export class PrefixSlots {
   }
 
   /** Whether a row is newer than this copy of its slot. */
-  isNewer({ slot, version }: PrefixRow): boolean {
+  isNewer({ slot, version }: SlotChange): boolean {
     return version > (this.get(slot)?.version ?? 0);
   }
 }

@@ -175,7 +175,7 @@ export class Prefix {
 
 /** The resident prefixes, and the settings of all prefixes. */
 export class Prefixes {
-  /** The change counter of the table `prefix` (`PREFIXES_VERSION`) when this server last read that whole table. */
+  /** The change counter of the table `prefix` (`PREFIXES_VERSION`) up to which this server has all changes. */
   refreshedVersion: number | null = null;
   readonly slots = new PrefixSlots();
   /** For each shard, its resident prefixes by name. */

@@ -122,6 +122,7 @@ const SMALL: Readonly<Record<keyof Knobs, readonly number[]>> = {
   openBreakers: [1, 2],
   lookaheadMs: [20],
   prefixRefreshMs: [1_000],
+  recentPrefixChanges: [1, 3],
   runRecorderMs: [5_000, 30_000],
   wokenCallMs: [2, 20],
   peerOfferMs: [5],
