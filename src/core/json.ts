@@ -25,12 +25,12 @@ export function jsonText(value: unknown, path: string, levels = Number.POSITIVE_
   try {
     // JSON.stringify runs first because it throws on a cycle. `faultOf` would never return.
     text = JSON.stringify(value);
-    fault = faultOf(value, levels);
+    fault = text !== undefined && nestsDeeper(text, levels) ? TOO_DEEP : faultOf(value);
   } catch (error) {
     const [message = ''] = textOfError(error).split('\n');
     // JSON.stringify failed on a BigInt, so `faultOf` finds its path. A cycle cannot trap `faultOf` here: it visits
     // values in the same order as JSON.stringify, so it reaches the BigInt first.
-    if (message.includes('BigInt')) fault = faultOf(value, levels);
+    if (message.includes('BigInt')) fault = faultOf(value);
     if (fault === null) throw refused(path, `it cannot be written as JSON: ${message}; for example: {"n": 1}`);
   }
   if (fault === TOO_DEEP)
@@ -54,11 +54,26 @@ interface Fault {
 const fault = (what: string, instead: string): Fault => ({ path: '', what, instead });
 const TOO_DEEP = fault('a deep value', 'JSON.stringify(value), a string');
 
-/** Prepends a field to the path of a fault. `TOO_DEEP` gets no path, because it would be too long to read. */
-const inside = (name: string | number, found: Fault): Fault =>
-  found === TOO_DEEP
-    ? found
-    : { ...found, path: `/${String(name).replaceAll('~', '~0').replaceAll('/', '~1')}${found.path}` };
+/** Whether JSON text has more than `levels` levels. Unlike the value, the text includes the results of `toJSON`. */
+function nestsDeeper(text: string, levels: number): boolean {
+  if (text.length <= 2 * levels || countOf(text, '{') + countOf(text, '[') <= levels) return false;
+  let isInString = false;
+  for (let at = 0, depth = 0; at < text.length; at++) {
+    const char = text[at];
+    if (char === '"') isInString = !isInString;
+    else if (char === '\\') at++;
+    else if (isInString) continue;
+    else if (char === '}' || char === ']') depth--;
+    else if ((char === '{' || char === '[') && ++depth > levels) return true;
+  }
+  return false;
+}
+
+/** Prepends a field to the path of a fault. */
+const inside = (name: string | number, found: Fault): Fault => ({
+  ...found,
+  path: `/${String(name).replaceAll('~', '~0').replaceAll('/', '~1')}${found.path}`,
+});
 
 /**
  * Types that JSON loses, by their `Object.prototype.toString` tag. Unlike `instanceof`, the tag works across Jest's
@@ -82,7 +97,7 @@ export const faultOfTag = (tag: string): Fault | undefined =>
   /Iterator|Generator/.test(tag) ? fault('an iterator', '[...iterator]') : LOST[tag];
 
 /** Finds the first value that JSON cannot hold. The search takes about a fifth of the time of JSON.stringify. */
-function faultOf(value: unknown, levels: number): Fault | null {
+function faultOf(value: unknown): Fault | null {
   switch (typeof value) {
     case 'number':
       return Number.isFinite(value) ? null : fault(String(value), 'null');
@@ -94,22 +109,21 @@ function faultOf(value: unknown, levels: number): Fault | null {
       return fault(`a ${typeof value}`, 'leave it out');
     case 'object':
       if (value === null) return null;
-      return Array.isArray(value) ? faultOfItems(value, levels) : faultOfObject(value, levels);
+      return Array.isArray(value) ? faultOfItems(value) : faultOfObject(value);
     default:
       return null;
   }
 }
 
-function faultOfItems(items: readonly unknown[], levels: number): Fault | null {
-  if (levels === 0) return TOO_DEEP;
+function faultOfItems(items: readonly unknown[]): Fault | null {
   for (let at = 0; at < items.length; at++) {
-    const found = faultOf(items[at], levels - 1);
+    const found = faultOf(items[at]);
     if (found !== null) return inside(at, found);
   }
   return null;
 }
 
-function faultOfObject(value: object, levels: number): Fault | null {
+function faultOfObject(value: object): Fault | null {
   const prototype: unknown = Object.getPrototypeOf(value);
   if (prototype !== Object.prototype && prototype !== null) {
     if (ArrayBuffer.isView(value)) return fault('binary data', 'Buffer.from(bytes).toString("base64")');
@@ -119,9 +133,8 @@ function faultOfObject(value: object, levels: number): Fault | null {
   if ('toJSON' in value && typeof value.toJSON === 'function') {
     return value instanceof Date && Number.isNaN(value.getTime()) ? fault('an invalid Date', 'null') : null;
   }
-  if (levels === 0) return TOO_DEEP;
   for (const name in value) {
-    const found = faultOf((value as Readonly<Record<string, unknown>>)[name], levels - 1);
+    const found = faultOf((value as Readonly<Record<string, unknown>>)[name]);
     if (found !== null && Object.hasOwn(value, name)) return inside(name, found);
   }
   return null;

@@ -25,6 +25,14 @@ describe('jsonText', () => {
     expect(jsonText(value, '/payload')).toBe(JSON.stringify(value));
   });
 
+  test('limits the nesting of the text, including what toJSON returns, and excluding strings', () => {
+    const fits = [[{ text: '\\"[[[{{{\\' }], [[]], { toJSON: () => [[]] }];
+    expect(jsonText(fits, '/payload', 3)).toBe(JSON.stringify(fits));
+    for (const deep of [[[[[]]]], ['\\', { toJSON: () => [[{}]] }]]) {
+      expect(() => jsonText(deep, '/payload', 3)).toThrow('/payload: it nests arrays and objects more than 3 levels');
+    }
+  });
+
   test.each([
     ['NaN', { price: Number.NaN }, '/payload/price: NaN is not a JSON value; for example: null'],
     ['Infinity', [[1, Infinity]], '/payload/0/1: Infinity is not a JSON value; for example: null'],
