@@ -3,7 +3,7 @@ import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { openQueue, type Queue } from '../../../src/index.ts';
+import { openQueue, type Queue, type QueueError } from '../../../src/index.ts';
 import { databaseAt } from '../../support/cassandra/database.ts';
 import { jarsFault } from '../../support/cassandra/jars.ts';
 import { type CassandraNode, type NodeOptions, startCluster, startNode } from '../../support/cassandra/node.ts';
@@ -36,6 +36,9 @@ describe.skipIf(fault !== null)(`an outage of the node${fault === null ? '' : ` 
     const { shards } = queue.status();
     node.kill('SIGKILL');
     await node.ended;
+    // If a heartbeat was in flight at the kill, calls first wait for it, and end with `outcome-unknown`.
+    const probe = () => queue.resume('other').catch((error: QueueError) => error.code);
+    await expect.poll(probe, PATIENCE).toBe('store-unavailable');
 
     await expect(queue.lease({ topics: ['t'] })).rejects.toMatchObject({ code: 'store-unavailable' });
     const late = await openQueue({ store, reachMs: 100 });
