@@ -17,6 +17,8 @@ import { PoolShares } from './pool-shares.ts';
 const POOL_CONNECTIONS = 256;
 /** How long an idle connection stays open. */
 const IDLE_MS = 5_000;
+/** How long the transport keeps the state of a peer that gets no RPCs. A live peer gets pings far more often. */
+export const IDLE_PEER_MS = 60_000;
 
 type Exchange = (connection: Dispatcher, signal?: AbortSignal) => Promise<PeerResponse>;
 
@@ -26,15 +28,24 @@ interface Pool {
   destroy(): Promise<void>;
 }
 
+/** All that the transport keeps for one peer. */
+interface PeerState {
+  /** The connection pools, by method. */
+  readonly pools: Map<string, Pool>;
+  /** The codes of the TLS failures that were already logged. Without this set, each ping would log one again. */
+  readonly loggedFaults: Set<string>;
+  /** Whether the peer has answered at least once, and so accepts this server's certificate. */
+  hasAnswered: boolean;
+  runningCalls: number;
+  /** When the last RPC ended, by `performance.now()`. */
+  usedAt: number;
+}
+
 export class HttpTransport implements PeerTransport {
   readonly #tls: TlsSource;
-  /** The connection pools, by the name of the peer and then by method. */
-  readonly #pools = new Map<string, Map<string, Pool>>();
   readonly #log: QueueLogger;
-  /** The TLS failures that were already logged. Without this set, each ping would log one again. */
-  readonly #loggedFaults = new Set<string>();
-  /** The addresses that have answered at least once, and so accept this server's certificate. */
-  readonly #admittedBy = new Set<string>();
+  /** The peers by name. */
+  readonly #peers = new Map<string, PeerState>();
 
   /** @param tls this server's certificate, and the CA certificates that it trusts */
   constructor(tls: TlsSource, log: QueueLogger) {
@@ -50,6 +61,8 @@ export class HttpTransport implements PeerTransport {
       authorization: `Bearer ${secret}`,
       ...(key && { [PEER_KEY_HEADER]: key.id, [PEER_OPERATION_HEADER]: pool }),
     };
+    const state = this.#peers.get(name) ?? this.#add(name);
+    state.runningCalls++;
     try {
       const { origin, pathname } = new URL(address);
       const exchange: Exchange = async (connection, signal) => {
@@ -63,32 +76,57 @@ export class HttpTransport implements PeerTransport {
         });
         return { status: response.statusCode, body: await response.body.bytes() };
       };
-      const response = await this.#poolOf(name, origin, pool).use(request, exchange);
-      this.#admittedBy.add(address);
+      const response = await this.#poolOf(state, origin, pool).use(request, exchange);
+      state.hasAnswered = true;
       return response;
     } catch (error) {
       const { code = '', syscall } = error as NodeJS.ErrnoException;
-      this.#logTlsFault(address, String(code));
+      this.#logTlsFault(state, address, String(code));
       // A failed read or write counts as sent, whatever its code: an open connection can also fail with EHOSTUNREACH.
       const wasSent = syscall === 'read' || syscall === 'write' || !NEVER_SENT.test(code);
       throw new PeerUnreachableError(`${address} gave no answer`, wasSent, error);
+    } finally {
+      state.runningCalls--;
+      state.usedAt = performance.now();
     }
   }
 
   disconnect(name: string): void {
-    for (const pool of this.#pools.get(name)?.values() ?? []) pool.destroy().catch(() => {});
-    this.#pools.delete(name);
+    const pools = this.#peers.get(name)?.pools;
+    for (const pool of pools?.values() ?? []) pool.destroy().catch(() => {});
+    pools?.clear();
   }
 
   async close(): Promise<void> {
-    const pools = [...this.#pools.values()].flatMap((byMethod) => [...byMethod.values()]);
+    const pools = [...this.#peers.values()].flatMap(({ pools }) => [...pools.values()]);
     await Promise.all(pools.map((pool) => pool.destroy()));
   }
 
-  #poolOf(name: string, origin: string, method: string): Pool {
-    const byMethod = this.#pools.get(name) ?? new Map<string, Pool>();
+  /**
+   * Adds a peer, and evicts the idle ones (Q10). Each process has a new name, and a short program can come and go
+   * without the failure detector ever seeing it.
+   */
+  #add(name: string): PeerState {
+    const now = performance.now();
+    for (const [other, { runningCalls, usedAt }] of this.#peers) {
+      if (runningCalls > 0 || now - usedAt < IDLE_PEER_MS) continue;
+      this.disconnect(other);
+      this.#peers.delete(other);
+    }
+    const state: PeerState = {
+      pools: new Map(),
+      loggedFaults: new Set(),
+      hasAnswered: false,
+      runningCalls: 0,
+      usedAt: now,
+    };
+    this.#peers.set(name, state);
+    return state;
+  }
+
+  #poolOf({ pools }: PeerState, origin: string, method: string): Pool {
     const key = `${method} ${origin}`;
-    const known = byMethod.get(key);
+    const known = pools.get(key);
     if (known !== undefined) return known;
     // Disables undici's time-outs, because each call has its own.
     const options = {
@@ -102,16 +140,16 @@ export class HttpTransport implements PeerTransport {
     // stay open between lease calls.
     const isLongPoll = isPeerMethod(method) && PEER_METHODS[method].waits !== undefined;
     const pool = isLongPoll ? unboundedPool(origin, options) : boundedPool(options);
-    this.#pools.set(name, byMethod.set(key, pool));
+    pools.set(key, pool);
     return pool;
   }
 
-  #logTlsFault(address: string, code: string): void {
+  #logTlsFault({ hasAnswered, loggedFaults }: PeerState, address: string, code: string): void {
     // With TLS 1.3, a peer rejects this server's certificate by just closing the connection. So a socket error counts
     // as a rejection if the https peer has never answered.
-    const isRefused = code === 'UND_ERR_SOCKET' && address.startsWith('https:') && !this.#admittedBy.has(address);
-    if ((!isRefused && !TLS_FAULT.test(code)) || this.#loggedFaults.has(`${address} ${code}`)) return;
-    this.#loggedFaults.add(`${address} ${code}`);
+    const isRefused = code === 'UND_ERR_SOCKET' && address.startsWith('https:') && !hasAnswered;
+    if ((!isRefused && !TLS_FAULT.test(code)) || loggedFaults.has(code)) return;
+    loggedFaults.add(code);
     this.#log.warn({ address, code }, 'failed to call a peer; check the certificates of both servers');
   }
 }

@@ -15,9 +15,12 @@ import { SMALLEST_KNOBS, setKnobs } from './world/knobs.ts';
 import { ServerProcess } from './world/server-process.ts';
 import { type ServerQueue, Servers } from './world/servers.ts';
 
-const TENANTS = 12;
+/** The number of tenants, or of peers, that come and go in one round. */
+const VISITORS = 12;
 /** A leak grows in each round. A bounded count can rise twice in a row by chance. */
 const ROUNDS = 4;
+/** With more shards, the bounded number of rounds in the cached feeds would vary by the size of a leak. */
+const CLUSTER = { shards: 2, topicBytes: 0, timeScale: 30, budgets: { cacheBytes: 0, spareTopics: 0 } };
 /** These grow up to fixed limits that this test does not reach. */
 const BOUNDED = [LRUCache, Activity, HistoryRecorder];
 const SIMULATOR = [EventLoop, KeyspaceDeployment, Network, ServerProcess, Servers, SimulatedConnection];
@@ -46,27 +49,47 @@ async function visit(queue: ServerQueue, tenant: number): Promise<void> {
   await queue.deleteSchedule(name);
 }
 
+/** Counts the values in each field of these servers. */
+const countFields = (queues: readonly ServerQueue[]) =>
+  countReachable(queues, (object) => [...BOUNDED, ...SIMULATOR].some((kind) => object instanceof kind));
+
+/** The fields that have grown in each round, by at least half of the visitors. */
+const growingFields = (rounds: readonly ReadonlyMap<string, number>[]) =>
+  [...rounds.at(-1)!.keys()]
+    .map((field) => ({ field, counts: rounds.map((counts) => counts.get(field) ?? 0) }))
+    .filter(({ counts }) => counts.slice(1).every((count, before) => count - counts[before]! >= VISITORS / 2));
+
 test('no field of a server grows with the tenants that have left', { timeout: 300_000 }, async () => {
   setKnobs(SMALLEST_KNOBS);
-  const budgets = { cacheBytes: 0, spareTopics: 0 };
-  // Each cached feed has up to one round for each shard. With more shards, that bounded number varies by a leak's size.
-  const cluster = { servers: 2, shards: 2, topicBytes: 0, timeScale: 30, budgets };
-  const rounds = await inCluster(cluster, async ({ loop, servers }) => {
+  const rounds = await inCluster({ ...CLUSTER, servers: 2 }, async ({ loop, servers }) => {
     await servers.direct((queue) => queue.configure('*', { retentionMs: RETENTION_MS, dedupWindowMs: 1_000 }));
     const counts: ReadonlyMap<string, number>[] = [];
-    for (let tenant = 1; tenant <= ROUNDS * TENANTS; tenant++) {
+    for (let tenant = 1; tenant <= ROUNDS * VISITORS; tenant++) {
       await servers.direct((queue) => visit(queue, tenant));
-      if (tenant % TENANTS > 0) continue;
+      if (tenant % VISITORS > 0) continue;
       await loop.sleep(2 * RETENTION_MS);
-      const queues = servers.running.map(({ queue }) => queue);
-      counts.push(
-        countReachable(queues, (object) => [...BOUNDED, ...SIMULATOR].some((kind) => object instanceof kind)),
-      );
+      counts.push(countFields(servers.running.map(({ queue }) => queue)));
     }
     return counts;
   });
-  const growing = [...rounds.at(-1)!.keys()]
-    .map((field) => ({ field, counts: rounds.map((counts) => counts.get(field) ?? 0) }))
-    .filter(({ counts }) => counts.slice(1).every((count, before) => count - counts[before]! >= TENANTS / 2));
-  expect(growing).toEqual([]);
+  expect(growingFields(rounds)).toEqual([]);
+});
+
+test('no field of a server grows with the peers that have left', { timeout: 300_000 }, async () => {
+  setKnobs(SMALLEST_KNOBS);
+  const rounds = await inCluster({ ...CLUSTER, servers: 1 }, async ({ queue, loop, servers }) => {
+    const counts: ReadonlyMap<string, number>[] = [];
+    for (let visitor = 1; visitor <= ROUNDS * VISITORS; visitor++) {
+      await servers.start(1);
+      const peer = servers.running[1]!;
+      await Promise.all([queue, peer.queue].map((one) => one.lease({ waitMs: 100 })));
+      await servers.stop(peer, { isReplaced: false });
+      await servers.untilHealthy();
+      if (visitor % VISITORS > 0) continue;
+      await loop.sleep(2 * RETENTION_MS);
+      counts.push(countFields([queue]));
+    }
+    return counts;
+  });
+  expect(growingFields(rounds)).toEqual([]);
 });
