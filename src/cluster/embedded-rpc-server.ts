@@ -5,22 +5,33 @@ import type { AddressInfo } from 'node:net';
 import { QueueError } from '../core/errors.ts';
 import type { Warn } from '../core/throttled-warnings.ts';
 import { PEER_CONTENT_TYPE, PEER_PATH, type PeerAnswers } from '../core/wire.ts';
-import type { PeerResponse } from './peer-client.ts';
+import { PEER_TIMEOUT_MS, type PeerResponse } from './peer-client.ts';
 
-/** Starts the listener. @returns its URL, and a function that closes it */
+/**
+ * Starts the listener.
+ * @returns its URL, and a function that closes it. That function first waits up to `PEER_TIMEOUT_MS` until the answers
+ * to running calls are sent
+ */
 export async function listenForPeers(
   queue: PeerAnswers,
   host: string,
   port: number,
   warn: Warn,
-): Promise<{ readonly url: string; readonly close: () => void }> {
-  const server = createServer((request, response) => void answer(queue, request, response, warn));
+): Promise<{ readonly url: string; readonly close: () => Promise<void> }> {
+  const running = new Set<ServerResponse>();
+  const server = createServer((request, response) => {
+    running.add(response.once('close', () => running.delete(response)));
+    void answer(queue, request, response, warn);
+  });
   server.listen(port, host);
   await once(server, 'listening');
   // The listener must not keep a program alive that never calls `stop`.
   server.unref();
   const url = `http://${host.includes(':') ? `[${host}]` : host}:${(server.address() as AddressInfo).port}`;
-  const close = (): void => {
+  const close = async (): Promise<void> => {
+    // Waits before `server.close()`, because that also destroys the connections whose answers are still buffered.
+    const signal = AbortSignal.timeout(PEER_TIMEOUT_MS);
+    await Promise.allSettled([...running].map((response) => once(response, 'close', { signal })));
     server.close();
     server.closeAllConnections();
   };

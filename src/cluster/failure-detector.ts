@@ -50,6 +50,8 @@ export class FailureDetector {
   readonly #peers: Peers;
   readonly #links: LinkMonitor;
   readonly #states = new Map<string, PeerState>();
+  /** For each peer that is no longer alive, when to abort the RPCs to it. */
+  readonly #disconnectAt = new Map<string, number>();
   /** This server's own journal revision, and when the detector first saw that value. */
   #own: { readonly revision: number | null; readonly seenAt: number };
   #observedAt = Number.NEGATIVE_INFINITY;
@@ -136,8 +138,25 @@ export class FailureDetector {
     const isAlive = await Promise.all(verdicts);
     const before = this.alive;
     this.alive = servers.filter((_, index) => isAlive[index]);
-    for (const { name } of before) if (!this.alive.some((server) => server.name === name)) this.#peers.disconnect(name);
+    this.#disconnectGone(before);
     return hasRecovered;
+  }
+
+  /**
+   * Aborts the RPCs to peers that are no longer alive. A peer that answered until now has probably stopped gracefully,
+   * and first gets `PEER_TIMEOUT_MS` to deliver its last answers. They may hold leases that it can no longer release.
+   */
+  #disconnectGone(aliveBefore: readonly Server[]): void {
+    const now = this.#env.monotonic();
+    for (const { name } of aliveBefore) {
+      this.#disconnectAt.set(name, this.#links.isUnreachable(name) ? now : now + PEER_TIMEOUT_MS);
+    }
+    for (const { name } of this.alive) this.#disconnectAt.delete(name);
+    for (const [name, at] of this.#disconnectAt) {
+      if (at > now) continue;
+      this.#disconnectAt.delete(name);
+      this.#peers.disconnect(name);
+    }
   }
 
   /** Whether the address refuses connections, or belongs to another server by now. */

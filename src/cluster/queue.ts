@@ -29,7 +29,7 @@ export class ClusterQueue extends RoutedQueue implements Queue {
   readonly #router: Router;
   readonly #leasing: LeaseFanOut;
   readonly #startedAt: number;
-  #closeListener = (): void => {};
+  #closeListener = async (): Promise<void> => {};
   #revocations: PeriodicJob | null = null;
   #stopped: Promise<void> | null = null;
 

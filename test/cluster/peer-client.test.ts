@@ -1,20 +1,23 @@
 /** Calls between servers over TLS, through real sockets, each showing a certificate to the other. */
 import { subscribe, unsubscribe } from 'node:diagnostics_channel';
-import { once } from 'node:events';
+import { EventEmitter, once } from 'node:events';
 import { createServer as createHttpServer } from 'node:http';
 import { type AddressInfo, createServer as listen, type Server, type Socket } from 'node:net';
 import { expect, onTestFinished, test, vi } from 'vitest';
 import { type Environment, systemEnvironment } from '../../src/api/environment.ts';
 import { silentLogger } from '../../src/api/logger.ts';
-import { HttpTransport } from '../../src/cluster/http-transport.ts';
+import { listenForPeers } from '../../src/cluster/embedded-rpc-server.ts';
+import { HttpTransport, IDLE_PEER_MS } from '../../src/cluster/http-transport.ts';
 import { Peers, PeerUnreachableError } from '../../src/cluster/peer-client.ts';
 import { fromWire, toWire } from '../../src/cluster/peer-encoding.ts';
 import { QueueError } from '../../src/core/errors.ts';
 import type { TlsCredentials } from '../../src/core/tls.ts';
+import { deferred } from '../../src/engine/util/deferred.ts';
 import { createServer } from '../../src/http/server.ts';
 import { makeAuthority } from '../support/authority.ts';
 import { manualEnvironment } from '../support/manual-environment.ts';
 import { testQueue } from '../support/queue.ts';
+import { countReachable } from '../support/reachable.ts';
 
 /** Lets a server listen until the test ends. @returns it as a peer, and a client that can call it */
 async function peerAt(server: Server, env: Environment = manualEnvironment(), scheme = 'http') {
@@ -127,4 +130,45 @@ test.each([
   const key = { id: 'k', share: 1, turn: vi.fn(async () => {}) };
   await calls.call({ name: 'other', address: 'http://other', secret: '' }, method, [], 30_000, undefined, key);
   expect(key.turn.mock.calls).toEqual([[isRead]]);
+});
+
+/** Starts the listener of an embedded queue. @returns it as a peer, and a client that can call it */
+async function embeddedPeer(answerTo: (method: string) => Promise<unknown>) {
+  const answer = async (method: string) => ({ body: toWire(await answerTo(method)), unsent: () => {} });
+  const { url, close } = await listenForPeers({ present: [], knows: () => true, answer }, '127.0.0.1', 0, () => {});
+  const transport = new HttpTransport({}, silentLogger);
+  const calls = new Peers(manualEnvironment(), transport);
+  onTestFinished(() => calls.close().then(close));
+  return { calls, transport, close, peer: { name: 'other', address: url, secret: '' } };
+}
+
+test('Q10: the transport evicts idle peers, but none with a running call', async () => {
+  const slow = deferred<string>();
+  const { calls, transport, peer } = await embeddedPeer(async (method) => method === 'slow' && slow.promise);
+  const clock = vi.spyOn(performance, 'now');
+  onTestFinished(() => clock.mockRestore());
+  const running = calls.call(peer, 'slow', [], 30_000);
+  for (let program = 1; program <= 20; program++) {
+    clock.mockReturnValue(program * IDLE_PEER_MS);
+    await calls.call({ ...peer, name: `program ${program}` }, 'ping', [], 30_000);
+  }
+  const keptPools = countReachable([transport], (object) => object instanceof EventEmitter);
+  expect(keptPools.get('PoolShares.#usages')).toBe(2);
+  slow.resolve('done');
+  expect(await running).toBe('done');
+});
+
+test('the listener of an embedded queue sends its last answers before it closes', async () => {
+  const [called, stopped] = [deferred<void>(), deferred<string>()];
+  const { calls, peer, close } = await embeddedPeer(() => {
+    called.resolve();
+    return stopped.promise;
+  });
+  const leasing = calls.call(peer, 'lease', [], 30_000);
+  await called.promise;
+  const closing = close();
+  // Larger than the buffers of a socket.
+  stopped.resolve('x'.repeat(8_000_000));
+  expect(await leasing).toHaveLength(8_000_000);
+  await closing;
 });

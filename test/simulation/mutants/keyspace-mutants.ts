@@ -600,6 +600,13 @@ export const KEYSPACE_MUTANTS: readonly Mutant[] = [
     BY_GRACEFUL_STOP,
   ),
   onKeyspace(
+    'last-answers-aborted',
+    'a server aborts the answers of a peer that has just stopped gracefully',
+    'now : now + PEER_TIMEOUT_MS',
+    'now : now',
+    BY_GRACEFUL_STOP,
+  ),
+  onKeyspace(
     'schedules-read-once',
     'a failed read ends the loading of schedules for good',
     '1, setScheduleTimers)',

@@ -105,7 +105,7 @@ export class KeyspaceDeployment implements Deployment {
     const addresses = [1, 2, 3, process.id + 3].map((host) => `http://10.0.0.${host}`);
     const address = random.pick(addresses.filter((one) => !this.network.isInUse(one)));
     this.network.listen(address, process, queue.peers, log);
-    process.onExit((how) => this.network.close(process, how === 'power cut'));
+    process.onExit((how) => this.network.close(process, how));
     void queue.reachableAt(address);
     return queue;
   }

@@ -13,7 +13,7 @@ import type { UnansweredRpc } from '../../history.ts';
 import type { Random } from '../../random.ts';
 import type { EventLoop } from '../event-loop.ts';
 import type { Trace } from '../faults.ts';
-import type { ServerProcess } from '../server-process.ts';
+import type { Exit, ServerProcess } from '../server-process.ts';
 
 /**
  * - `slow` delays messages at random.
@@ -40,6 +40,8 @@ interface Exchange {
   /** Null: the caller is still connecting to a dead machine. */
   readonly to: ServerProcess | null;
   readonly peer: string;
+  /** Whether the peer has sent its answer. */
+  isAnswered?: boolean;
   /** Breaks the connection. */
   reset(): void;
 }
@@ -76,14 +78,21 @@ export class Network {
     return this.#listeners.has(address);
   }
 
-  /** Closes the listener of a process. @param isSilent its machine has died, so its connections get no reset */
-  close(process: ServerProcess, isSilent: boolean): void {
+  /**
+   * Closes the listener of a process. After a graceful stop, the answers that it has sent still arrive. After a power
+   * cut, its connections get no reset.
+   */
+  close(process: ServerProcess, how: Exit): void {
+    const isSilent = how === 'power cut';
     for (const [address, listener] of this.#listeners) {
       if (listener.process !== process) continue;
       this.#listeners.delete(address);
       if (isSilent) this.#blackHoles.add(address);
     }
-    if (!isSilent) this.#reset(({ from, to }) => to === process || (from === process && !process.alive));
+    if (isSilent) return;
+    this.#reset(({ from, to, isAnswered }) =>
+      to === process ? !(isAnswered && how === 'stop') : from === process && !process.alive,
+    );
   }
 
   /** Sets the fault of the link from one server to another. Null restores the link. */
@@ -123,7 +132,7 @@ export class Network {
       const { process: to, answers, log } = listener;
       if (this.#faults.get(linkOf(from, to)) === 'refused') return fail(false);
       const closed = new AbortController();
-      const exchange = {
+      const exchange: Connected = {
         ...{ from, to, peer: peer.name },
         reset: () => {
           if (!this.#exchanges.delete(exchange)) return;
@@ -143,6 +152,7 @@ export class Network {
           this.#trace(() => `server ${to.id}: answers ${from.id} ${method} ${body} → ${response.body}`);
         if (closed.signal.aborted) return response.unsent();
         if (this.lostAnswers > 0 && this.#random.chance(this.lostAnswers)) return exchange.reset();
+        exchange.isAnswered = to.alive;
         if (to.alive) this.#carry(exchange, from, () => this.#exchanges.delete(exchange) && resolve(response));
       });
     });
