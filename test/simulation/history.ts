@@ -120,6 +120,8 @@ export interface History {
   readonly evicts?: boolean;
   /** The stored leases that no worker received, for example because a peer answered too late. */
   readonly unseenLeases?: readonly UnseenLease[];
+  /** The server that granted each lease, by the lease id in the task's row. Absent: the server that was called. */
+  readonly grantedBy?: ReadonlyMap<string, number>;
   /** The calls between servers that got no answer. */
   readonly unansweredRpcs?: readonly UnansweredRpc[];
   /** The maximum time from the due time of a delayed task until the task is ready. */

@@ -102,6 +102,7 @@ async function run(seed: number, scenario: Scenario, random: Random, options: Si
     calls: servers.calls,
     calm: scenario.profile === 'calm',
     evicts: scenario.topicBytes < ALL_TOPICS_FIT,
+    grantedBy: deployment.grantedBy ?? new Map(),
     unseenLeases: deployment.unseenLeases?.(servers.calls) ?? [],
     unansweredRpcs: deployment.unansweredRpcs?.() ?? [],
     delayedLateMs: DELAYED_LATE_MS,

@@ -20,7 +20,7 @@ class HistoryBuilder {
   ]);
   readonly unansweredRpcs: UnansweredRpc[] = [];
   readonly unseenLeases: UnseenLease[] = [];
-  clocks: Partial<Pick<History, 'servers' | 'clockErrorMs' | 'clockLags'>> = {};
+  clocks: Partial<Pick<History, 'servers' | 'clockErrorMs' | 'clockLags' | 'grantedBy'>> = {};
   calm = true;
   quietFrom = 100_000;
   schedule: History['schedule'] = null;
@@ -525,6 +525,14 @@ describe('Q9: limits', () => {
       expect(story.lease(20, [{ index: 2 }]).broken()).toEqual(['Q9']);
     },
   );
+  test.each([
+    [1, ['Q9']],
+    [2, []],
+  ])('an interval with clocks that differ, if server %i grants the second lease', (server, broken) => {
+    const story = limited({ minIntervalMs: 50 }).lease(10, [{ index: 1, leaseId: 'first.0.1.t' }]);
+    story.clocks = { servers: 2, clockErrorMs: 60, grantedBy: new Map(Object.entries({ first: 1, second: server })) };
+    expect(story.lease(20, [{ index: 2, leaseId: 'second.0.2.t' }]).broken()).toEqual(broken);
+  });
   test.each([
     [{ server: 1, method: 'settle', at: 21 }, false],
     [{ server: 2, method: 'settle', at: 21 }, true],

@@ -1,6 +1,6 @@
 /**
  * Q9: the limits of a topic hold over all servers, also across a failover. If clocks may differ, the checks of
- * intervals, rates and cooldowns compare only calls to the same server.
+ * intervals, rates and cooldowns compare only leases that the same server has granted.
  */
 import type { Limit } from '../../../src/core/allowance.ts';
 import type { TopicSettings } from '../../../src/core/settings.ts';
@@ -103,19 +103,22 @@ const isEverSet = (facts: Facts, topic: string, key: Limit): boolean =>
 /** The maximum drift of a clock, as a fraction of elapsed time. */
 const MAX_DRIFT = 0.01;
 
+/** The server whose clock has timed a delivery. A lease token begins with the lease id. */
+const ownerOf = ({ history }: Facts, { task, call }: Delivery): number =>
+  history.grantedBy?.get(task.leaseId.split('.')[0]!) ?? call.server;
+
 /**
- * Returns an upper bound on the monotonic time between an earlier event and a delivery. Null if clocks may differ, and
- * the two calls went to different servers.
- * @param since the call of the earlier event
- * @param at the time of the earlier event, by its server's clock
+ * Returns an upper bound on the monotonic time from an earlier delivery, or from its settlement, to a later delivery.
+ * Null if clocks may differ, and the topic has moved to another server in between.
  */
-function maxElapsed({ history }: Facts, since: AnyCall, at: number, delivery: Delivery): number | null {
+function maxElapsed(facts: Facts, earlier: Delivery, delivery: Delivery, settled?: AnyCall): number | null {
+  const at = settled?.began.clock ?? earlier.claimedAt;
   // Add a millisecond, because the API rounds times to whole milliseconds.
-  if (history.clockErrorMs === 0) return delivery.claimedAt - at + 1;
-  if (since.server !== delivery.call.server) return null;
+  if (facts.history.clockErrorMs === 0) return delivery.claimedAt - at + 1;
+  if (ownerOf(facts, earlier) !== ownerOf(facts, delivery)) return null;
   // With clock skew, either event may have come first. So the bound runs from the earlier start of the two calls to
   // their later end.
-  const calls = [since, delivery.call];
+  const calls = [settled ?? earlier.call, delivery.call];
   const spanMs = Math.max(...calls.map(({ ended }) => ended!.at)) - Math.min(...calls.map(({ began }) => began.at));
   return spanMs * (1 + MAX_DRIFT);
 }
@@ -155,7 +158,7 @@ function intervals(facts: Facts, topic: string, deliveries: readonly Delivery[])
   return deliveries.flatMap((delivery, index) => {
     const before = deliveries[index - 1];
     if (before === undefined) return [];
-    const elapsed = maxElapsed(facts, before.call, before.claimedAt, delivery);
+    const elapsed = maxElapsed(facts, before, delivery);
     const from = Math.min(before.call.began.at, delivery.call.began.at);
     const least = loosest(valuesOf(facts, topic, 'minIntervalMs', from, delivery.call.ended!.at), Math.min);
     if (elapsed === null || least === null || elapsed > least) return [];
@@ -169,7 +172,7 @@ function rates(facts: Facts, topic: string, deliveries: readonly Delivery[]): re
   for (const [first, delivery] of deliveries.entries()) {
     for (let last = first + 1; last < deliveries.length; last++) {
       const end = deliveries[last]!;
-      const elapsed = maxElapsed(facts, delivery.call, delivery.claimedAt, end);
+      const elapsed = maxElapsed(facts, delivery, end);
       if (elapsed === null) break;
       const from = Math.min(delivery.call.began.at, end.call.began.at);
       const values = valuesOf(facts, topic, 'rate', from, end.call.ended!.at);
@@ -187,15 +190,15 @@ function rates(facts: Facts, topic: string, deliveries: readonly Delivery[]): re
   return [];
 }
 
-/** Returns the calls that certainly ended a lease. */
-const settlementsOf = (facts: Facts, deliveries: readonly Delivery[]): readonly AnyCall[] =>
+/** Returns the deliveries that a call certainly ended, each with that call. */
+const settlementsOf = (facts: Facts, deliveries: readonly Delivery[]) =>
   deliveries.flatMap((delivery) => {
     // Only the first ack, nack or release starts a cooldown. Skips the lease if that call has an unknown outcome.
     const first = delivery.settlements.find(({ ending, ok }) => ending && ok !== false);
     if (first?.ok !== true || first.call.ended === null) return [];
     return facts.settings(delivery.topic).ordered && mayFindReleased(deliveries, delivery, first)
       ? []
-      : [first.call as AnyCall];
+      : [{ earlier: delivery, settled: first.call as AnyCall }];
   });
 
 /**
@@ -220,9 +223,9 @@ function cooldowns(facts: Facts, topic: string, deliveries: readonly Delivery[])
   const settlements = settlementsOf(facts, deliveries);
   return deliveries.flatMap((delivery) => {
     const { call } = delivery;
-    for (const settled of settlements) {
+    for (const { earlier, settled } of settlements) {
       if (settled.ended!.at >= call.began.at) continue;
-      const elapsed = maxElapsed(facts, settled, settled.began.clock, delivery);
+      const elapsed = maxElapsed(facts, earlier, delivery, settled);
       if (elapsed === null) continue;
       const least = loosest(valuesOf(facts, topic, 'cooldownMs', settled.began.at, call.ended!.at), Math.min);
       if (least === null || elapsed > least) continue;

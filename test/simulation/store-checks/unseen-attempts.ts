@@ -29,6 +29,8 @@ const ULID_LENGTH = 26;
 const isUnrecorded = (topic: string): boolean => topic === BACKLOG_TOPIC || topic.startsWith(COMPARED_PREFIX);
 
 export class UnseenAttempts {
+  /** See `History.grantedBy`. */
+  readonly grantedBy = new Map<string, number>();
   readonly #open = new Map<string, Lease>();
   readonly #ended: (Lease & { readonly next: TaskRow; readonly endedAt: number })[] = [];
   readonly #servers = new Map<number, ServerProcess>();
@@ -45,7 +47,9 @@ export class UnseenAttempts {
       if (row.status === 'leased' && row.leaseId === lease?.row.leaseId) continue;
       this.#open.delete(nameOf(row));
       if (lease !== undefined) this.#ended.push({ ...lease, next: row, endedAt: now });
-      if (row.status === 'leased') this.#open.set(nameOf(row), { row, owner, durableAt: now, epoch: EPOCH + aheadMs });
+      if (row.status !== 'leased') continue;
+      this.#open.set(nameOf(row), { row, owner, durableAt: now, epoch: EPOCH + aheadMs });
+      this.grantedBy.set(row.leaseId!, owner.id);
     }
   }
 

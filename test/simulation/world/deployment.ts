@@ -28,6 +28,8 @@ export interface Deployment extends ServerCode {
   violations(calls: readonly AnyCall[]): readonly string[];
   /** The leases that an owner has stored, but no worker has received. */
   unseenLeases?(calls: readonly AnyCall[]): readonly UnseenLease[];
+  /** See `History.grantedBy`. */
+  readonly grantedBy?: ReadonlyMap<string, number>;
   unansweredRpcs?(): readonly UnansweredRpc[];
 }
 

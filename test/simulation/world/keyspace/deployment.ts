@@ -168,6 +168,10 @@ export class KeyspaceDeployment implements Deployment {
     return this.network.unanswered;
   }
 
+  get grantedBy(): ReadonlyMap<string, number> {
+    return this.#attempts.grantedBy;
+  }
+
   unseenLeases(calls: readonly AnyCall[]): readonly UnseenLease[] {
     return this.#attempts.leases(calls);
   }
