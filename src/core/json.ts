@@ -134,8 +134,8 @@ function faultOfObject(value: object): Fault | null {
     return value instanceof Date && Number.isNaN(value.getTime()) ? fault('an invalid Date', 'null') : null;
   }
   for (const name in value) {
-    const found = faultOf((value as Readonly<Record<string, unknown>>)[name]);
-    if (found !== null && Object.hasOwn(value, name)) return inside(name, found);
+    const found = Object.hasOwn(value, name) ? faultOf((value as Readonly<Record<string, unknown>>)[name]) : null;
+    if (found !== null) return inside(name, found);
   }
   return null;
 }

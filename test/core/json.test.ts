@@ -20,6 +20,7 @@ describe('jsonText', () => {
       url: new URL('http://a/'),
       mail: new Mail(),
       absent: undefined,
+      heir: Object.create({ cyclic }),
       bare: Object.assign(Object.create(null), { a: 1 }),
     };
     expect(jsonText(value, '/payload')).toBe(JSON.stringify(value));
