@@ -3,39 +3,26 @@ import { once } from 'node:events';
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { QueueError } from '../core/errors.ts';
+import { gracefulClose } from '../core/graceful-close.ts';
 import type { Warn } from '../core/throttled-warnings.ts';
 import { PEER_CONTENT_TYPE, PEER_PATH, type PeerAnswers } from '../core/wire.ts';
 import { PEER_TIMEOUT_MS, type PeerResponse } from './peer-client.ts';
 
-/**
- * Starts the listener.
- * @returns its URL, and a function that closes it. That function first waits up to `PEER_TIMEOUT_MS` until the answers
- * to running calls are sent
- */
+/** Starts the listener. @returns its URL, and a function that closes it gracefully */
 export async function listenForPeers(
   queue: PeerAnswers,
   host: string,
   port: number,
   warn: Warn,
 ): Promise<{ readonly url: string; readonly close: () => Promise<void> }> {
-  const running = new Set<ServerResponse>();
-  const server = createServer((request, response) => {
-    running.add(response.once('close', () => running.delete(response)));
-    void answer(queue, request, response, warn);
-  });
+  const server = createServer((request, response) => void answer(queue, request, response, warn));
+  const close = gracefulClose(server, () => new Promise((resolve) => server.close(resolve)));
   server.listen(port, host);
   await once(server, 'listening');
   // The listener must not keep a program alive that never calls `stop`.
   server.unref();
   const url = `http://${host.includes(':') ? `[${host}]` : host}:${(server.address() as AddressInfo).port}`;
-  const close = async (): Promise<void> => {
-    // Waits before `server.close()`, because that also destroys the connections whose answers are still buffered.
-    const signal = AbortSignal.timeout(PEER_TIMEOUT_MS);
-    await Promise.allSettled([...running].map((response) => once(response, 'close', { signal })));
-    server.close();
-    server.closeAllConnections();
-  };
-  return { url, close };
+  return { url, close: () => close(PEER_TIMEOUT_MS) };
 }
 
 async function answer(

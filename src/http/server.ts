@@ -5,6 +5,7 @@ import type { Keyring } from '../api/keys.ts';
 import { silentLogger, throttledWarnings } from '../api/logger.ts';
 import type { Queue } from '../api/queue.ts';
 import { definedFields } from '../core/fields.ts';
+import { type GracefulClose, gracefulClose } from '../core/graceful-close.ts';
 import { REFUSALS } from '../core/refusals.ts';
 import type { PeerAnswers } from '../core/wire.ts';
 import type { App, HttpLogger, RouteContext } from './app.ts';
@@ -147,6 +148,11 @@ export async function createServer(queue: Queue, options: ServerOptions = {}): P
     tls === null ? null : Fastify({ ...common, https: { ...common.http, ...httpsOptions(tls, options.handshakeMs) } });
   const app: App = secure ?? Fastify(common);
   const handshakes = secure === null ? null : new Handshakes(secure.server, log, options.handshakeMs);
+  const close = gracefulClose(
+    app.server,
+    () => app.close(),
+    () => handshakes?.close(),
+  );
   const context: RouteContext = {
     waits,
     budgets,
@@ -193,7 +199,7 @@ export async function createServer(queue: Queue, options: ServerOptions = {}): P
     renewTls: (renewed) => secure?.server.setSecureContext(contextOf(renewed)),
     stop: (graceMs = 3000) => {
       revocations?.stop();
-      stopping ??= stopServer(app, context, handshakes, graceMs);
+      stopping ??= stopServer(context, close, graceMs);
       return stopping;
     },
   };
@@ -219,12 +225,13 @@ export function createStatusServer(
   const waits = new LongPolls();
   limitPipelining(app.server, budgets, waits);
   statusRoute(app, waits, statusCache(queue, budgets, logLinesDropped));
+  const close = gracefulClose(app.server, () => app.close());
   let stopping: Promise<void> | null = null;
   return {
     app,
     listen: (host, port) => app.listen({ host, port }),
     stop: (graceMs = 0) => {
-      stopping ??= closeApp(app, null, graceMs);
+      stopping ??= close(graceMs);
       return stopping;
     },
   };
@@ -266,29 +273,12 @@ const withoutBase = (url: string, base: string): string =>
     : url;
 
 async function stopServer(
-  app: App,
   { waits, answers, presence, readiness }: RouteContext,
-  handshakes: Handshakes | null,
+  close: GracefulClose,
   graceMs: number,
 ): Promise<void> {
   readiness.stop();
   presence.stop();
   waits.stop();
-  await closeApp(app, handshakes, graceMs).finally(() => answers.stop());
-}
-
-async function closeApp(app: App, handshakes: Handshakes | null, graceMs: number): Promise<void> {
-  const { server } = app;
-  // Closes idle connections repeatedly. Node does so only once, so a connection that was busy then could stay open.
-  const sweep = setInterval(() => {
-    server.closeIdleConnections();
-    handshakes?.close();
-  }, 20);
-  const deadline = setTimeout(() => server.closeAllConnections(), graceMs);
-  try {
-    await app.close();
-  } finally {
-    clearInterval(sweep);
-    clearTimeout(deadline);
-  }
+  await close(graceMs).finally(() => answers.stop());
 }

@@ -1,4 +1,6 @@
 /** Stopping the server in this process; test/cli/serve.test.ts does it by signals. */
+import { once } from 'node:events';
+import type { ServerResponse } from 'node:http';
 import { describe, expect, it } from 'vitest';
 import { connectRaw, eventually, rawPost, sendRaw, serverForTest } from './support/server.ts';
 
@@ -20,6 +22,23 @@ describe('stop', () => {
     expect(await drained).toMatchObject({ status: 200, json: { drained: false } });
     await stopped;
     expect(performance.now() - startedAt).toBeLessThan(2000);
+  });
+
+  it('sends the rest of an answer that is larger than the buffers of its socket', async () => {
+    const server = await serverForTest();
+    const payload = 'x'.repeat(500_000);
+    await server.queue.enqueue('large', Array(16).fill({ payload }));
+    const answered = once(server.server.app.server, 'request');
+    const raw = await sendRaw(server.port, rawPost('/v1/leases', '{"topics":["large"],"max":16}'));
+    raw.socket.pause();
+    const [, response] = (await answered) as [unknown, ServerResponse];
+    await eventually(() => response.writableEnded);
+    expect(response.writableFinished).toBe(false);
+    const stopped = server.server.stop(30_000);
+    await eventually(() => !server.server.app.server.listening);
+    raw.socket.resume();
+    expect((await raw.closed).slice(-2)).toBe(']}');
+    await stopped;
   });
 
   it('refuses new work on connections that are open, and new connections', async () => {
