@@ -218,10 +218,11 @@ export class Membership {
 
   async stop(): Promise<void> {
     this.isStopped = true;
+    const deadline = this.env.monotonic() + PEER_TIMEOUT_MS;
     await Promise.resolve();
     this.#onOwnersChanged();
     if (this.session !== null) await this.#leave();
-    await this.peers.close();
+    await this.peers.close(deadline - this.env.monotonic());
   }
 
   async #leave(): Promise<void> {

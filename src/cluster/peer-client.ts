@@ -1,5 +1,5 @@
 /** A peer is another server on the same keyspace. This client makes RPCs to peers, through a transport. */
-import { type Environment, whenOver } from '../api/environment.ts';
+import { type Environment, whenOver, within } from '../api/environment.ts';
 import type { ForwardingKey } from '../api/queue.ts';
 import { ERROR_CODES, type ErrorCode, type InputIssue, QueueError } from '../core/errors.ts';
 import type { Server } from '../storage/cassandra/shard-table.ts';
@@ -72,6 +72,8 @@ export class Peers {
   onAnswer = (_name: string): void => {};
   readonly #env: Pick<Environment, 'timer'>;
   readonly #transport: PeerTransport;
+  /** The running RPCs that change something: writes and lease calls. */
+  readonly #writes = new Set<Promise<unknown>>();
   #isClosed = false;
 
   constructor(env: Pick<Environment, 'timer' | 'token'>, transport: PeerTransport) {
@@ -98,11 +100,15 @@ export class Peers {
     if (this.#isClosed) throw new PeerUnreachableError('this server has stopped', false);
     const [pool, stamp] = [targetOf(method, args), this.fence.stamp(key?.id ?? '', method === 'ping')];
     const request = { peer: { ...peer, address }, method, pool, key, body: toWire([stamp, args, term]) };
+    const answer = this.#exchange(request, timeoutMs, signal);
+    if (isWrite(pool) || method === 'lease') this.#writes.add(answer);
     try {
-      return await this.#exchange(request, timeoutMs, signal);
+      return await answer;
     } catch (error) {
       if (error instanceof PeerUnreachableError && error.wasSent && isWrite(pool)) this.fence.giveUp(stamp);
       throw error;
+    } finally {
+      this.#writes.delete(answer);
     }
   }
 
@@ -141,9 +147,13 @@ export class Peers {
     this.#transport.disconnect(name);
   }
 
-  /** Aborts all RPCs, and refuses later ones. A late RPC of a background job would keep the process alive. */
-  close(): Promise<void> {
+  /**
+   * Aborts all RPCs, and refuses later ones. A late RPC of a background job would keep the process alive.
+   * @param graceMs how long to wait for running writes first. An aborted lease call costs its tasks an attempt
+   */
+  async close(graceMs = 0): Promise<void> {
     this.#isClosed = true;
+    if (graceMs > 0) await within(this.#env, graceMs, Promise.allSettled(this.#writes), null);
     return this.#transport.close();
   }
 }

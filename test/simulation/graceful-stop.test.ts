@@ -35,7 +35,7 @@ test("the recipient's clock is behind the giver's, after the database's clock wa
     expect(await servers.direct((queue) => queue.lease({ max: 100, waitMs: 1_000 }))).toHaveLength(12);
   }));
 
-test("a lease's answer is still on its way when the owner has stopped", () =>
+test.each(['owner', 'front'] as const)("a lease's answer is on its way when the %s stops", (stopping) =>
   inCluster({ ...CLUSTER, servers: 2, timeScale: 1 }, async ({ queue, loop, servers, running, network }) => {
     const [front, owner] = [running[0]!, running[1]!];
     const topics = namesOf('t/', 6);
@@ -43,6 +43,7 @@ test("a lease's answer is still on its way when the owner has stopped", () =>
     const leasing = queue.lease({ max: 10 });
     while (owner.queue.status().leased === 0) await loop.sleep(0.1);
     network.setFault(front.process, owner.process, 'overloaded');
-    await servers.stop(owner, { isReplaced: false });
+    await servers.stop({ owner, front }[stopping], { isReplaced: false });
     expect(await leasing).toHaveLength(topics.length);
-  }));
+  }),
+);

@@ -147,7 +147,10 @@ export class Administrator extends Client<World> {
     const { loop } = this.world;
     const askedAt = loop.now;
     const row = await process.ask(() => queue.keys.check(key).catch(() => null));
-    if (row === null || process.faultPeriods.during(askedAt - 3 * REVOKED_MS, loop.now, ['process', 'database']))
+    if (
+      row === null ||
+      process.faultPeriods.during(askedAt - 3 * REVOKED_MS, loop.now, ['process', 'stop', 'database'])
+    )
       return;
     this.violations.push(`keys: server ${process.id} accepts a key that was revoked at least ${REVOKED_MS} ms ago`);
   }

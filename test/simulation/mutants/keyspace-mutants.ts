@@ -607,6 +607,13 @@ export const KEYSPACE_MUTANTS: readonly Mutant[] = [
     BY_GRACEFUL_STOP,
   ),
   onKeyspace(
+    'forwarded-leases-aborted',
+    'a server that stops aborts the lease calls that it has forwarded',
+    'this.peers.close(deadline - this.env.monotonic())',
+    'this.peers.close()',
+    BY_GRACEFUL_STOP,
+  ),
+  onKeyspace(
     'schedules-read-once',
     'a failed read ends the loading of schedules for good',
     '1, setScheduleTimers)',

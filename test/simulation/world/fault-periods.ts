@@ -1,7 +1,10 @@
 import type { EventLoop } from './event-loop.ts';
 
-/** A fault's target: a server's process, database connection or peer link. `resume` marks the end of a pause. */
-export type FaultTarget = 'process' | 'database' | 'link' | 'resume';
+/**
+ * A fault's target: a server's process, database connection or peer link. `resume` marks the end of a pause. `stop` is
+ * a graceful stop, which excuses less than a fault of the process.
+ */
+export type FaultTarget = 'process' | 'database' | 'link' | 'resume' | 'stop';
 
 /** The periods in which faults have hit one server. Checkers use them to decide whether a fault explains an anomaly. */
 export class FaultPeriods {

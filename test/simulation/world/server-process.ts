@@ -227,7 +227,7 @@ export class ServerProcess {
   exit(how: Exit): void {
     if (!this.#alive) return;
     this.#alive = false;
-    this.faultPeriods.add('process');
+    this.faultPeriods.add(how === 'stop' ? 'stop' : 'process');
     this.cut();
     for (const listener of this.#onExit.splice(0)) listener(how);
   }

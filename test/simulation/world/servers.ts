@@ -143,7 +143,7 @@ export class Servers {
     const { process } = server;
     if (isReplaced) this.replace(process);
     else this.#retire(process);
-    process.faultPeriods.add('process');
+    process.faultPeriods.add('stop');
     const hasStopped = await this.#loop.within(
       KILL_MS,
       process.ask(() => server.queue.stop()),

@@ -223,7 +223,7 @@ export class Nemesis {
       // Skips the check if either server also had a process or database fault. Such a fault delays heartbeats. Late
       // heartbeats stop the pings between the servers, and only pings detect a cut.
       const isOnlyFault = link.every(
-        ({ process }) => !process.faultPeriods.during(startedAt, loop.now, ['process', 'database']),
+        ({ process }) => !process.faultPeriods.during(startedAt, loop.now, ['process', 'stop', 'database']),
       );
       const mustNotice = isCut && ms > NOTICED_MS && wereReady[index] && isOnlyFault;
       if (mustNotice && (await isReady(from)) && (await isReady(to))) {
