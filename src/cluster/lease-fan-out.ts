@@ -40,8 +40,8 @@ export interface LeaseHere {
   ready(request: LeaseRequest): Promise<readonly number[]>;
   /** See `EngineQueue.listAsWaiting`. */
   listAsWaiting(request: LeaseRequest): () => void;
-  /** Releases leases at their owners, in the background. */
-  release(leaseIds: readonly string[]): void;
+  /** Releases leases at their owners. See `releaseUndelivered`. */
+  release(leaseIds: readonly string[]): Promise<void>;
 }
 
 /**
@@ -86,6 +86,8 @@ export class LeaseFanOut {
   readonly #selections: Selections;
   /** Each function wakes one waiting call. */
   readonly #waiting = new Set<() => void>();
+  /** The lease calls, and the late answers and releases that they have left behind. */
+  readonly #running = new Set<Promise<unknown>>();
   /**
    * The index of the server to ask first, for each selection (a request's topics and priorities). One shared index
    * would be unfair: with two servers and calls A, B, A, B, selection A would always begin at the same server.
@@ -118,15 +120,26 @@ export class LeaseFanOut {
 
   async lease(request: LeaseRequest, isStopped: () => boolean): Promise<readonly LeasedTask[]> {
     checkLease(request);
+    if (isStopped()) return [];
     const selection = this.#selections.enter(request);
     try {
-      return await this.#lease(request, selection, isStopped);
+      return await this.#track(this.#lease(request, selection, isStopped));
     } finally {
       // With several owners, keeps the watches (long polls at peers) open, so the next call skips peers without tasks.
       // With one owner, closes the watch. Otherwise a new task could wake the unused watch instead of a waiting worker.
       const hasManyOwners = !isStopped() && selection.isWatched && countOf(this.#sourcesOf(request)) > 1;
       this.#selections.leave(selection, hasManyOwners);
     }
+  }
+
+  /** Resolves when all lease calls have ended, and have released the tasks that they could not deliver. */
+  async untilIdle(): Promise<void> {
+    while (this.#running.size > 0) await Promise.allSettled(this.#running);
+  }
+
+  #track<T>(work: Promise<T>): Promise<T> {
+    this.#running.add(work);
+    return work.finally(() => this.#running.delete(work));
   }
 
   async #lease(request: LeaseRequest, selection: Selection, isStopped: () => boolean): Promise<readonly LeasedTask[]> {
@@ -261,7 +274,7 @@ export class LeaseFanOut {
       : within(env, round.answerBy - env.monotonic(), leasing, null));
     this.#heldBytes -= heapBytes;
     if (tasks === null) {
-      void leasing.then((late) => this.#release(round, late));
+      void this.#track(leasing.then((late) => this.#release(round, late)));
       return true;
     }
     if (tasks.length === 0) return false;
@@ -296,7 +309,7 @@ export class LeaseFanOut {
    */
   #release(round: Round, tasks: readonly LeasedTask[]): void {
     if (tasks.length === 0) return;
-    this.#here.release(tasks.map(({ leaseId }) => leaseId));
+    void this.#track(this.#here.release(tasks.map(({ leaseId }) => leaseId)));
     this.#rotations.set(rotationOf(round), Math.floor(this.#env.random() * 2 ** 30));
   }
 

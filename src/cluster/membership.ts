@@ -216,22 +216,29 @@ export class Membership {
     return readiness.ready && unreadyReason !== null ? unready(unreadyReason) : readiness;
   }
 
-  async stop(): Promise<void> {
+  /**
+   * Leaves the cluster. Running lease calls and forwarded writes get up to `PEER_TIMEOUT_MS` to end.
+   * @param untilIdle resolves when no lease call runs. The engine stops only then, because such a call may have to
+   * release tasks that it cannot deliver
+   */
+  async stop(untilIdle: () => Promise<void>): Promise<void> {
     this.isStopped = true;
     const deadline = this.env.monotonic() + PEER_TIMEOUT_MS;
     await Promise.resolve();
     this.#onOwnersChanged();
-    if (this.session !== null) await this.#leave();
+    await within(this.env, PEER_TIMEOUT_MS, untilIdle(), undefined);
+    if (this.session !== null) await this.#leave(deadline - this.env.monotonic());
     await this.peers.close(deadline - this.env.monotonic());
   }
 
-  async #leave(): Promise<void> {
+  /** @param graceMs how long the engine may wait for peers */
+  async #leave(graceMs = PEER_TIMEOUT_MS): Promise<void> {
     const { keyspace, queue, members, store } = this.joined;
     members.stop();
     // Aborts all RPCs if the engine is slow to stop. The engine may be waiting for a dead peer, and nothing detects
     // dead peers after `members.stop()`. After an abort, `notifyPeers` below has no effect. The peers then find the
     // free shards at their next poll.
-    const cancel = this.env.timer(PEER_TIMEOUT_MS, () => {
+    const cancel = this.env.timer(Math.max(0, graceMs), () => {
       if (queue.isBusy) this.peers.close().catch(() => {});
     });
     await queue.stop().finally(cancel);

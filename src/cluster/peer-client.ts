@@ -72,7 +72,7 @@ export class Peers {
   onAnswer = (_name: string): void => {};
   readonly #env: Pick<Environment, 'timer'>;
   readonly #transport: PeerTransport;
-  /** The running RPCs that change something: writes and lease calls. */
+  /** The running RPCs that write. */
   readonly #writes = new Set<Promise<unknown>>();
   #isClosed = false;
 
@@ -101,7 +101,7 @@ export class Peers {
     const [pool, stamp] = [targetOf(method, args), this.fence.stamp(key?.id ?? '', method === 'ping')];
     const request = { peer: { ...peer, address }, method, pool, key, body: toWire([stamp, args, term]) };
     const answer = this.#exchange(request, timeoutMs, signal);
-    if (isWrite(pool) || method === 'lease') this.#writes.add(answer);
+    if (isWrite(pool)) this.#writes.add(answer);
     try {
       return await answer;
     } catch (error) {
@@ -149,7 +149,7 @@ export class Peers {
 
   /**
    * Aborts all RPCs, and refuses later ones. A late RPC of a background job would keep the process alive.
-   * @param graceMs how long to wait for running writes first. An aborted lease call costs its tasks an attempt
+   * @param graceMs how long to wait for running writes first. The outcome of an aborted write is unknown
    */
   async close(graceMs = 0): Promise<void> {
     this.#isClosed = true;

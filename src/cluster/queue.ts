@@ -44,7 +44,7 @@ export class ClusterQueue extends RoutedQueue implements Queue {
       lease: (request, interrupt) => router.unlessMoved(() => self.joined.queue.leaseUntil(request, interrupt)),
       ready: (request) => self.joined.queue.ready(request),
       listAsWaiting: (request) => self.joined.queue.listAsWaiting(request),
-      release: (leaseIds) => void this.releaseUndelivered(leaseIds),
+      release: (leaseIds) => this.releaseUndelivered(leaseIds),
     };
     const leasing: LeaseFanOut = new LeaseFanOut(self.env, here, ({ key, topics }) =>
       new Router(self, key ?? null).sourcesOf(topics),
@@ -163,7 +163,7 @@ export class ClusterQueue extends RoutedQueue implements Queue {
   stop(): Promise<void> {
     this.#revocations?.stop();
     // Closes the RPC listener last, so that peers still receive the answers to their running lease calls.
-    this.#stopped ??= this.#self.stop().finally(this.#closeListener);
+    this.#stopped ??= this.#self.stop(() => this.#leasing.untilIdle()).finally(this.#closeListener);
     return this.#stopped;
   }
 }

@@ -16,7 +16,7 @@ async function twoServers(arrival?: Promise<void>) {
   const [{ queue, env }, second] = [await testQueue(), await testQueue()];
   const [here, peer] = [queue as EngineQueue, second.queue as EngineQueue];
   const [leased, released] = [deferred<void>(), deferred<unknown>()];
-  const release = (leaseIds: readonly string[]): void =>
+  const release = async (leaseIds: readonly string[]): Promise<void> =>
     released.resolve(peer.settle({ release: leaseIds.map((leaseId) => ({ leaseId })) }));
   const calls = { leases: 0, watches: [] as AbortSignal[] };
   const source: Source = {

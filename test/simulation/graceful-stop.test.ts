@@ -47,3 +47,32 @@ test.each(['owner', 'front'] as const)("a lease's answer is on its way when the 
     expect(await leasing).toHaveLength(topics.length);
   }),
 );
+
+test('a server that stops releases the tasks of an answer that comes too late for its lease call', () =>
+  inCluster({ ...CLUSTER, servers: 2, timeScale: 1 }, async ({ queue, loop, servers, running, network }) => {
+    const [front, owner] = [running[0]!, running[1]!];
+    const topics = namesOf('t/', 6);
+    await queue.configure('t/*', { maxAttempts: 1, leaseMs: 1_000 });
+    await fill(queue, topics);
+    const leasing = queue.lease({ max: 10 });
+    while (owner.queue.status().leased === 0) await loop.sleep(0.1);
+    network.setFault(front.process, owner.process, 'overloaded');
+    const stopping = servers.stop(front, { isReplaced: false });
+    const delivered = await leasing;
+    network.setFault(front.process, owner.process, null);
+    await stopping;
+    await loop.sleep(10_000);
+    expect(delivered.length).toBeLessThan(topics.length);
+    // The delivered tasks have lapsed.
+    expect((await owner.queue.topic('t/*')).counts).toMatchObject({ ready: topics.length - delivered.length });
+  }));
+
+test('a server that stops waits for the outcome of an enqueue that it has forwarded', () =>
+  inCluster({ ...CLUSTER, servers: 2, timeScale: 1 }, async ({ queue, loop, servers, running, network }) => {
+    const [front, owner] = [running[0]!, running[1]!];
+    const enqueuing = Promise.all(namesOf('t/', 6).map((topic) => queue.enqueue(topic, { payload: 1 })));
+    while (owner.queue.status().ready === 0) await loop.sleep(0.1);
+    network.setFault(front.process, owner.process, 'overloaded');
+    await servers.stop(front, { isReplaced: false });
+    expect(await enqueuing).toHaveLength(6);
+  }));

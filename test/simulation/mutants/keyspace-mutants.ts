@@ -609,6 +609,13 @@ export const KEYSPACE_MUTANTS: readonly Mutant[] = [
   onKeyspace(
     'forwarded-leases-aborted',
     'a server that stops aborts the lease calls that it has forwarded',
+    '() => this.#leasing.untilIdle()',
+    'async () => {}',
+    BY_GRACEFUL_STOP,
+  ),
+  onKeyspace(
+    'forwarded-writes-aborted',
+    'a server that stops aborts the writes that it has forwarded',
     'this.peers.close(deadline - this.env.monotonic())',
     'this.peers.close()',
     BY_GRACEFUL_STOP,
