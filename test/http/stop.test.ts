@@ -1,7 +1,7 @@
 /** Stopping the server in this process; test/cli/serve.test.ts does it by signals. */
 import { once } from 'node:events';
 import type { ServerResponse } from 'node:http';
-import { describe, expect, it } from 'vitest';
+import { describe, expect, it, vi } from 'vitest';
 import { connectRaw, eventually, rawPost, sendRaw, serverForTest } from './support/server.ts';
 
 const leaseRequest = rawPost('/v1/leases', '{"topics":["quiet"],"waitMs":60000}');
@@ -39,6 +39,17 @@ describe('stop', () => {
     raw.socket.resume();
     expect((await raw.closed).slice(-2)).toBe(']}');
     await stopped;
+  });
+
+  it('withholds no leased task, because it could not release it any more', async () => {
+    const server = await serverForTest();
+    await server.enqueue('work', { payload: 1 });
+    const [task] = await server.queue.lease();
+    vi.spyOn(server.queue, 'lease').mockImplementationOnce(async () => {
+      void server.server.stop();
+      return [{ ...task!, lapses: 1, attempt: task!.maxAttempts }];
+    });
+    expect(await server.lease('work', { runsSuspect: true })).toMatchObject([{ id: task!.id }]);
   });
 
   it('refuses new work on connections that are open, and new connections', async () => {

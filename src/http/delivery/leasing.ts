@@ -43,7 +43,7 @@ export class Leasing {
 
   /**
    * Leases ready tasks, or long-polls. A long poll reserves no budget, so it releases any leased tasks that exceed the
-   * budget.
+   * budget, unless the server is stopping.
    * @throws QueueError `busy` if the budget is full; `unauthenticated` if the key was revoked while the call waited
    */
   async lease(
@@ -53,7 +53,8 @@ export class Leasing {
     signal?: AbortSignal,
   ): Promise<readonly LeasedTask[]> {
     const tasks = await this.#lease(reply, caller, request, signal);
-    if (!runsSuspect) return tasks;
+    // A server that stops can release nothing, so it withholds nothing.
+    if (!runsSuspect || this.#waits.isStopping) return tasks;
     // `runsSuspect` means that the worker is running a task that may crash it. So the server withholds the tasks that
     // one more crash would dead-letter, and releases them with a delay. The worker could not reliably release them
     // itself, because it often freezes before it dies.
@@ -86,7 +87,7 @@ export class Leasing {
       ...keyLimit,
       ...(signal ? { signal } : {}),
     });
-    const excess = this.#budgets.excessOf(tasks.length);
+    const excess = this.#waits.isStopping ? 0 : this.#budgets.excessOf(tasks.length);
     const kept = tasks.length - excess;
     if (excess > 0) this.#discard(reply, queue, tasks.slice(kept));
     if (excess > 0 && kept === 0) throw this.#budgets.tooManyTasks();
