@@ -64,6 +64,8 @@ type Ring = readonly (Source | null)[];
 
 /** One pass of a lease call over the servers that may have tasks for it. */
 interface Round {
+  /** Whether this server is stopping. The round then asks no further server, so that it ends before the stop does. */
+  isStopped(): boolean;
   /** Identifies the call's topics and priorities. Calls with the same value share an entry in `#rotations`. */
   readonly selection: string;
   /** The tier that a call with `order: 'priority'` is leasing from. Servers take turns separately per tier (Q8). */
@@ -158,7 +160,15 @@ export class LeaseFanOut {
       const trustsReports = waitMs >= TRUSTED_WAIT_MS || (precedesWait && countOf({ isHere, others }) > 1);
       const asksAll = !trustsReports && this.#env.monotonic() - startedAt >= waitMs;
       const asked = asksAll ? others : others.map((source) => unlessQuiet(source, selection.watchAt(source)));
-      const round: Round = { selection: key, tasks: [], errors: new Map(), answerBy: null, bytes: 0, heapBytes: 0 };
+      const round: Round = {
+        selection: key,
+        tasks: [],
+        errors: new Map(),
+        answerBy: null,
+        bytes: 0,
+        heapBytes: 0,
+        isStopped,
+      };
       if (others.length > 0) await this.#take(round, isHere, asked, immediate);
       const { tasks: found, errors } = round;
       if (found.length > 0 || isOver()) return found;
@@ -263,7 +273,7 @@ export class LeaseFanOut {
     const room = had === 0 ? max : Math.min(max - had, Math.floor(((ANSWER_BYTES - round.bytes) * had) / round.bytes));
     const { heapBytes } = round;
     const isTooLarge = heapBytes > KNOBS.smallContentBytes && this.#heldBytes > KNOBS.decodingBytes;
-    if (room <= 0 || isTooLarge) return true;
+    if (room <= 0 || isTooLarge || round.isStopped()) return true;
     const leasing = source.lease({ ...request, max: room }).catch((error: unknown) => {
       round.errors.set(source.name, error);
       return [];

@@ -49,6 +49,8 @@ export class Membership {
   /** Null: the server has not reached the database yet. */
   session: Session | null = null;
   isStopped = false;
+  /** Whether `stop` is waiting for running lease calls. Their releases may still wait for an owner. */
+  isDraining = false;
   /** How often this server has seen the owners of shards change. */
   ownerChanges = 0;
   readonly #log: QueueLogger;
@@ -223,10 +225,14 @@ export class Membership {
    */
   async stop(untilIdle: () => Promise<void>): Promise<void> {
     this.isStopped = true;
+    this.isDraining = true;
+    // The HTTP server stops at the same time, so acks no longer arrive.
+    this.session?.queue.startLeaseGrace();
     const deadline = this.env.monotonic() + PEER_TIMEOUT_MS;
     await Promise.resolve();
     this.#onOwnersChanged();
     await within(this.env, PEER_TIMEOUT_MS, untilIdle(), undefined);
+    this.isDraining = false;
     if (this.session !== null) await this.#leave(deadline - this.env.monotonic());
     await this.peers.close(deadline - this.env.monotonic());
   }

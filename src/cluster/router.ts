@@ -207,7 +207,8 @@ export class Router {
         }
       }
       if (isLong && swapSignal(method, args)[1]?.reason === UNWANTED) throw UNWANTED;
-      if (this.#self.isStopped) return fail(new QueueError('shutting-down'));
+      const mayRetry = !this.#self.isStopped || (method === 'settle' && this.#self.isDraining);
+      if (!mayRetry) return fail(new QueueError('shutting-down'));
       // Gives up when one outage has lasted `ownerWaitMs`. A long poll or bulk call can meet several outages, so each
       // new outage restarts the clock. An outage is new if this attempt seems to have reached a working owner: it began
       // after a change of owners, and ran longer than `PEER_TIMEOUT_MS`.

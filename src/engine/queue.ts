@@ -352,6 +352,11 @@ export class EngineQueue extends QueueBase implements Queue {
     return this.#run(() => this.#engine.timerReader.storePositions());
   }
 
+  /** Keeps all leases from ending for a while, because the reports of workers cannot reach this server. */
+  startLeaseGrace(): void {
+    this.#engine.leaseGrace.afterOutage();
+  }
+
   /** Whether a call or a service is at work. `stop` waits for those. */
   get isBusy(): boolean {
     return this.#running > 0;

@@ -1,9 +1,12 @@
 /** A server that stops, or gives a shard away, leaves each acknowledged task to the next owner (Q1). */
-import { expect, test } from 'vitest';
+import { expect, onTestFinished, test, vi } from 'vitest';
+import { Router } from '../../src/cluster/router.ts';
+import { QueueError } from '../../src/core/errors.ts';
 import { wideTableOf } from '../../src/storage/cassandra/wide-tables.ts';
 import { fill, namesOf } from '../engine/support/parking.ts';
 import { inCluster, ROOMY } from './story.ts';
 import { tokenOfRow } from './wide-column/memory-database.ts';
+import { LEASE_GRACE_MS } from './world/deployment.ts';
 
 const CLUSTER = { servers: 1, shards: 2, timeScale: 1_000, ...ROOMY };
 
@@ -57,12 +60,15 @@ test('a server that stops releases the tasks of an answer that comes too late fo
     const leasing = queue.lease({ max: 10 });
     while (owner.queue.status().leased === 0) await loop.sleep(0.1);
     network.setFault(front.process, owner.process, 'overloaded');
+    // The owner refuses the first release, as during a hand-over.
+    const atOwner = vi.spyOn(Router.prototype, 'here').mockRejectedValueOnce(new QueueError('not-owner'));
+    onTestFinished(() => atOwner.mockRestore());
     const stopping = servers.stop(front, { isReplaced: false });
     const delivered = await leasing;
     network.setFault(front.process, owner.process, null);
     await stopping;
     await loop.sleep(10_000);
-    expect(delivered.length).toBeLessThan(topics.length);
+    expect(atOwner.mock.calls.slice(0, 2).map(([method]) => method)).toEqual(['settle', 'settle']);
     // The delivered tasks have lapsed.
     expect((await owner.queue.topic('t/*')).counts).toMatchObject({ ready: topics.length - delivered.length });
   }));
@@ -75,4 +81,20 @@ test('a server that stops waits for the outcome of an enqueue that it has forwar
     network.setFault(front.process, owner.process, 'overloaded');
     await servers.stop(front, { isReplaced: false });
     expect(await enqueuing).toHaveLength(6);
+  }));
+
+test('no lease runs out while a stop waits for a frozen peer', () =>
+  inCluster({ ...CLUSTER, servers: 2, timeScale: 1 }, async ({ queue, loop, servers, running }) => {
+    await fill(queue, namesOf('t/', 6));
+    await loop.sleep(2 * LEASE_GRACE_MS);
+    await queue.lease({ max: 10, leaseMs: 1_000 });
+    const { leased } = queue.status();
+    running[1]!.process.pause();
+    const waiting = queue.lease().catch(() => []);
+    await loop.sleep(10);
+    const stopping = servers.stop(running[0]!, { isReplaced: false });
+    await loop.sleep(1_800);
+    expect(leased).toBeGreaterThan(0);
+    expect(queue.status().leased).toBe(leased);
+    await Promise.all([waiting, stopping]);
   }));

@@ -621,6 +621,20 @@ export const KEYSPACE_MUTANTS: readonly Mutant[] = [
     BY_GRACEFUL_STOP,
   ),
   onKeyspace(
+    'last-release-not-repeated',
+    'a server that stops gives up a release at the first refusal',
+    'this.isDraining = true;',
+    '',
+    BY_GRACEFUL_STOP,
+  ),
+  onKeyspace(
+    'leases-end-while-stopping',
+    'a server that stops lets leases run out, although no ack can reach it',
+    'this.session?.queue.startLeaseGrace();',
+    '',
+    BY_GRACEFUL_STOP,
+  ),
+  onKeyspace(
     'schedules-read-once',
     'a failed read ends the loading of schedules for good',
     '1, setScheduleTimers)',
