@@ -8,6 +8,7 @@ import type { TaskRow } from '../../../src/storage/tables.ts';
 import { COMPARED_PREFIX } from '../../engine/support/comparison.ts';
 import { BACKLOG_TOPIC } from '../actors/backlog.ts';
 import type { AnyCall, Call, UnseenLease } from '../history.ts';
+import type { FaultTarget } from '../world/fault-periods.ts';
 import { EPOCH, type ServerProcess } from '../world/server-process.ts';
 import { nameOf } from './rows.ts';
 
@@ -79,7 +80,11 @@ export class UnseenAttempts {
       Math.min(durableAt, row.leasedAt! - epoch) - AFTERMATH_MS,
       Math.max(durableAt, row.leaseUntil! - epoch) + AFTERMATH_MS,
     ];
-    if (owner.faultPeriods.during(from, to, ['process', 'database', 'link'])) return true;
+    // After a lost answer, the two servers release its tasks together. That fails if either of them stops meanwhile.
+    const endings: FaultTarget[] = owner.faultPeriods.during(from, to, ['lost answer'])
+      ? ['process', 'stop']
+      : ['process'];
+    if (owner.faultPeriods.during(from, to, [...endings, 'database', 'link'])) return true;
     // Excuses the lease if a call of this worker lost its answer, or the called server had a fault. A lost call can
     // still lease tasks until its `waitMs` is over, or later if its server was paused.
     return calls.some(({ args, began, answer, server }) => {
@@ -90,7 +95,7 @@ export class UnseenAttempts {
       const isWaitOver = began.at + waitMs < from - AFTERMATH_MS;
       const waitAfterPauseMs = faultPeriods?.during(began.at, began.at, ['process']) ? waitMs : 0;
       if (isWaitOver) return isLost && faultPeriods?.during(from - waitAfterPauseMs, durableAt, ['resume']);
-      return isLost || faultPeriods?.during(from, to, ['process']);
+      return isLost || faultPeriods?.during(from, to, endings);
     });
   }
 }

@@ -2,9 +2,9 @@ import type { EventLoop } from './event-loop.ts';
 
 /**
  * A fault's target: a server's process, database connection or peer link. `resume` marks the end of a pause. `stop` is
- * a graceful stop, which excuses less than a fault of the process.
+ * a graceful stop, which excuses less than a fault of the process. `lost answer`: a peer did not get a lease's answer.
  */
-export type FaultTarget = 'process' | 'database' | 'link' | 'resume' | 'stop';
+export type FaultTarget = 'process' | 'database' | 'link' | 'resume' | 'stop' | 'lost answer';
 
 /** The periods in which faults have hit one server. Checkers use them to decide whether a fault explains an anomaly. */
 export class FaultPeriods {

@@ -45,6 +45,8 @@ export class ServerProcess {
   #wokeAt = Number.NEGATIVE_INFINITY;
   #alive = true;
   #pausedSteps: (() => void)[] | null = null;
+  /** Whether the process has ended by a graceful stop. */
+  hasStopped = false;
   readonly #onExit: ((how: Exit) => void)[] = [];
   readonly #onCut = new Set<() => void>();
   /** The number of calls in progress, including those whose client has disconnected. */
@@ -227,7 +229,8 @@ export class ServerProcess {
   exit(how: Exit): void {
     if (!this.#alive) return;
     this.#alive = false;
-    this.faultPeriods.add(how === 'stop' ? 'stop' : 'process');
+    this.hasStopped = how === 'stop';
+    this.faultPeriods.add(this.hasStopped ? 'stop' : 'process');
     this.cut();
     for (const listener of this.#onExit.splice(0)) listener(how);
   }

@@ -37,6 +37,9 @@ export interface ServerCode {
   clockOf(process: ServerProcess): number;
 }
 
+/** The answers that a server has sent before its graceful stop arrive within this time. */
+const LAST_ANSWERS_MS = 20;
+
 export interface Running {
   readonly process: ServerProcess;
   readonly queue: ServerQueue;
@@ -292,7 +295,12 @@ export class Servers {
         resolve(answer);
       };
       const lose = (): void => end({ kind: 'lost' });
-      const unsubscribe = process.onCut(lose);
+      const unsubscribe = process.onCut(() => {
+        if (kind !== 'lease' || !process.hasStopped) return lose();
+        // A graceful stop must answer each lease call that has tasks. So an unanswered call counts as refused, because
+        // a lost call would excuse the attempts of its tasks.
+        this.#loop.after(LAST_ANSWERS_MS, () => end({ kind: 'refused', code: 'shutting-down' }));
+      });
       if (disconnectAfterMs < Number.POSITIVE_INFINITY) {
         this.#loop.after(disconnectAfterMs, () => {
           if (call.answer !== null) return;

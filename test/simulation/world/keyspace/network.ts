@@ -151,7 +151,10 @@ export class Network {
         if (method !== 'ping')
           this.#trace(() => `server ${to.id}: answers ${from.id} ${method} ${body} → ${response.body}`);
         if (closed.signal.aborted) return response.unsent();
-        if (this.lostAnswers > 0 && this.#random.chance(this.lostAnswers)) return exchange.reset();
+        if (this.lostAnswers > 0 && this.#random.chance(this.lostAnswers)) {
+          if (method === 'lease') to.faultPeriods.add('lost answer', 0);
+          return exchange.reset();
+        }
         exchange.isAnswered = to.alive;
         if (to.alive) this.#carry(exchange, from, () => this.#exchanges.delete(exchange) && resolve(response));
       });
