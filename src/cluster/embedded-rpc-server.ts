@@ -2,8 +2,8 @@
 import { once } from 'node:events';
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http';
 import type { AddressInfo } from 'node:net';
+import { gracefulClose } from '../api/graceful-close.ts';
 import { QueueError } from '../core/errors.ts';
-import { gracefulClose } from '../core/graceful-close.ts';
 import type { Warn } from '../core/throttled-warnings.ts';
 import { PEER_CONTENT_TYPE, PEER_PATH, type PeerAnswers } from '../core/wire.ts';
 import { PEER_TIMEOUT_MS, type PeerResponse } from './peer-client.ts';

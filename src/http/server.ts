@@ -1,11 +1,11 @@
 import type { IncomingMessage } from 'node:http';
 import type { Server as SecureServer } from 'node:https';
 import Fastify, { type FastifyError, type FastifyInstance, type FastifyReply, type FastifyRequest } from 'fastify';
+import { type GracefulClose, gracefulClose } from '../api/graceful-close.ts';
 import type { Keyring } from '../api/keys.ts';
 import { silentLogger, throttledWarnings } from '../api/logger.ts';
 import type { Queue } from '../api/queue.ts';
 import { definedFields } from '../core/fields.ts';
-import { type GracefulClose, gracefulClose } from '../core/graceful-close.ts';
 import { REFUSALS } from '../core/refusals.ts';
 import type { PeerAnswers } from '../core/wire.ts';
 import type { App, HttpLogger, RouteContext } from './app.ts';
