@@ -28,7 +28,7 @@ interface Pool {
   destroy(): Promise<void>;
 }
 
-/** All that the transport keeps for one peer. */
+/** The connection pools of one peer, its TLS diagnostics, and the usage that decides its eviction. */
 interface PeerState {
   /** The connection pools, by method. */
   readonly pools: Map<string, Pool>;

@@ -1,7 +1,7 @@
 /**
  * An unseen attempt is a lease that expired without ever reaching a worker. It costs the task an attempt. That is a
  * violation, unless a fault hit the owner or the path to the worker. Faults of uninvolved servers are no excuse, and
- * neither is a graceful stop.
+ * neither is a graceful stop, unless the lease's answer was lost too.
  */
 import type { Change } from '../../../src/storage/store.ts';
 import type { TaskRow } from '../../../src/storage/tables.ts';
