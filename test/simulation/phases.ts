@@ -99,8 +99,8 @@ export class Phases {
       return;
     }
     while (this.#faults.late > 0) await loop.sleep(100);
-    // Waits until all slow or failing store calls have ended. Otherwise a new call could share a failing read that is
-    // still in flight, and get its error.
+    // Waits until all slow, failing or crashing store calls have ended. Otherwise a new call could share a failing read
+    // that is still in flight, or its server could die.
     await loop.sleep(this.#faults.inFlightUntil - loop.now);
     await servers.untilHealthy();
     stopCalling();

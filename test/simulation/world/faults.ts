@@ -75,7 +75,7 @@ export class Faults {
   calls = 0;
   readonly counts: FaultCounts = {};
   #outageUntil = 0;
-  /** The simulation time at which the last slow or failing store call will end. */
+  /** The simulation time at which the last slow, failing or crashing store call will end. */
   inFlightUntil = 0;
   /** The number of timed-out writes that will still be applied. */
   late = 0;
@@ -90,9 +90,15 @@ export class Faults {
     this.counts[kind] = (this.counts[kind] ?? 0) + 1;
   }
 
+  /** Records that a store call will end in `ms`. The checks after the faults wait for it. */
+  inFlightFor(ms: number): void {
+    this.inFlightUntil = Math.max(this.inFlightUntil, this.#loop.now + ms);
+  }
+
   /** Kills a process after `ms`, in the middle of a store call. */
   crash(process: ServerProcess, ms: number): void {
     this.count('crash');
+    this.inFlightFor(ms);
     if (ms === 0) process.exit('kill');
     else this.#loop.after(ms, () => process.exit('kill'));
   }

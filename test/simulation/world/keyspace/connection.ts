@@ -192,9 +192,8 @@ export class SimulatedConnection implements WideColumnDatabase {
 
   /** Records that a slow or failing request will end in `ms`. */
   #recordFault(ms: number): void {
-    const { faults, loop } = this.#cassandra;
     this.#process.faultPeriods.add('database', ms);
-    faults.inFlightUntil = Math.max(faults.inFlightUntil, loop.now + ms);
+    this.#cassandra.faults.inFlightFor(ms);
   }
 
   /** Draws the fault of a request during a silent outage: a lost request, a lost answer, or a late arrival. */

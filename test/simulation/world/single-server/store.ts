@@ -195,6 +195,7 @@ export class SimulatedStore implements Store {
       };
       if (fault === 'unavailable') {
         faults.count('unavailable');
+        faults.inFlightFor(back);
         answer(() => reject(new StoreUnavailableError('simulated')));
         return;
       }
@@ -249,7 +250,7 @@ export class SimulatedStore implements Store {
       const isRefused = fault === 'unavailable' || fault === 'unknown-before';
       if (isRefused) faults.count('unavailable');
       this.#arrivesAt = Math.max(this.#arrivesAt, this.#loop.now + requestMs);
-      faults.inFlightUntil = Math.max(faults.inFlightUntil, this.#arrivesAt);
+      faults.inFlightFor(this.#arrivesAt - this.#loop.now);
       this.#loop.after(this.#arrivesAt - this.#loop.now, () => this.#arrive(isRefused));
     });
   }
@@ -264,7 +265,7 @@ export class SimulatedStore implements Store {
     // The commit is already rejected, or will be rejected with an earlier commit.
     if (this.#isRefusing || !this.#sent.includes(commit)) return;
     const back = this.#faults.delay();
-    this.#faults.inFlightUntil = Math.max(this.#faults.inFlightUntil, this.#loop.now + back);
+    this.#faults.inFlightFor(back);
     if (isRefused || !this.#isOwner) {
       this.#isRefusing = true;
       this.#process.after(back, () => this.#refuse());
