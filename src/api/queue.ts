@@ -85,7 +85,10 @@ export interface LeaseRequest extends LeaseOptions {
    * that report no ready tasks.
    */
   readonly precedesWait?: boolean;
-  /** Ends the wait. The call then returns no tasks. */
+  /**
+   * Ends the wait. The call then returns no tasks. Only a queue on Cassandra that is stopping returns those that it has
+   * leased already.
+   */
   readonly signal?: AbortSignal;
 }
 

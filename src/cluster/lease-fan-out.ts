@@ -13,6 +13,7 @@ import type { LeasedTask, LeaseRequest } from '../api/queue.ts';
 import { checkLease } from '../api/validate.ts';
 import { ALL_TIERS, ANSWER_BYTES, TIERS } from '../core/bounds.ts';
 import { QueueError } from '../core/errors.ts';
+import { InFlight } from '../core/in-flight.ts';
 import { heapBytesOf, type Payload, parsingBytes } from '../core/json.ts';
 import { KNOBS } from '../core/knobs.ts';
 import { isPrefetchOnly } from '../core/quota.ts';
@@ -89,7 +90,7 @@ export class LeaseFanOut {
   /** Each function wakes one waiting call. */
   readonly #waiting = new Set<() => void>();
   /** The lease calls, and the late answers and releases that they have left behind. */
-  readonly #running = new Set<Promise<unknown>>();
+  readonly #running = new InFlight();
   /**
    * The index of the server to ask first, for each selection (a request's topics and priorities). One shared index
    * would be unfair: with two servers and calls A, B, A, B, selection A would always begin at the same server.
@@ -125,7 +126,7 @@ export class LeaseFanOut {
     if (isStopped()) return [];
     const selection = this.#selections.enter(request);
     try {
-      return await this.#track(this.#lease(request, selection, isStopped));
+      return await this.#running.track(this.#lease(request, selection, isStopped));
     } finally {
       // With several owners, keeps the watches (long polls at peers) open, so the next call skips peers without tasks.
       // With one owner, closes the watch. Otherwise a new task could wake the unused watch instead of a waiting worker.
@@ -135,13 +136,8 @@ export class LeaseFanOut {
   }
 
   /** Resolves when all lease calls have ended, and have released the tasks that they could not deliver. */
-  async untilIdle(): Promise<void> {
-    while (this.#running.size > 0) await Promise.allSettled(this.#running);
-  }
-
-  #track<T>(work: Promise<T>): Promise<T> {
-    this.#running.add(work);
-    return work.finally(() => this.#running.delete(work));
+  untilIdle(): Promise<void> {
+    return this.#running.untilIdle();
   }
 
   async #lease(request: LeaseRequest, selection: Selection, isStopped: () => boolean): Promise<readonly LeasedTask[]> {
@@ -284,7 +280,7 @@ export class LeaseFanOut {
       : within(env, round.answerBy - env.monotonic(), leasing, null));
     this.#heldBytes -= heapBytes;
     if (tasks === null) {
-      void this.#track(leasing.then((late) => this.#release(round, late)));
+      void this.#running.track(leasing.then((late) => this.#release(round, late)));
       return true;
     }
     if (tasks.length === 0) return false;
@@ -319,7 +315,7 @@ export class LeaseFanOut {
    */
   #release(round: Round, tasks: readonly LeasedTask[]): void {
     if (tasks.length === 0) return;
-    void this.#track(this.#here.release(tasks.map(({ leaseId }) => leaseId)));
+    void this.#running.track(this.#here.release(tasks.map(({ leaseId }) => leaseId)));
     this.#rotations.set(rotationOf(round), Math.floor(this.#env.random() * 2 ** 30));
   }
 

@@ -161,9 +161,18 @@ export class ClusterQueue extends RoutedQueue implements Queue {
   }
 
   stop(): Promise<void> {
+    return this.stopAfter(Promise.resolve());
+  }
+
+  /**
+   * Begins to stop, but accepts releases until `delivered` resolves, for at most `PEER_TIMEOUT_MS`.
+   * @param delivered resolves when the HTTP server has sent or released all tasks that it has leased
+   */
+  stopAfter(delivered: Promise<void>): Promise<void> {
     this.#revocations?.stop();
+    const untilIdle = () => delivered.then(() => this.#leasing.untilIdle());
     // Closes the RPC listener last, so that peers still receive the answers to their running lease calls.
-    this.#stopped ??= this.#self.stop(() => this.#leasing.untilIdle()).finally(this.#closeListener);
+    this.#stopped ??= this.#self.stop(untilIdle).finally(this.#closeListener);
     return this.#stopped;
   }
 }

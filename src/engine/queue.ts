@@ -333,6 +333,15 @@ export class EngineQueue extends QueueBase implements Queue {
   }
 
   /**
+   * Stops once `delivered` resolves. No lease runs out meanwhile, because the HTTP server accepts no more reports.
+   * @param delivered resolves when the HTTP server has sent or released all tasks that it has leased
+   */
+  stopAfter(delivered: Promise<void>): Promise<void> {
+    this.startLeaseGrace();
+    return delivered.then(() => this.stop());
+  }
+
+  /**
    * Whether the services are still making due tasks ready: delayed tasks, retries, and firings of schedules. False while
    * the store refuses commits, because waiting would not help.
    */

@@ -1,5 +1,6 @@
 import type { FastifyInstance } from 'fastify';
 import type { ErrorCode } from '../core/errors.ts';
+import type { InFlight } from '../core/in-flight.ts';
 import type { Presence } from './delivery/presence.ts';
 import type { Metrics } from './observability/metrics.ts';
 import type { ReadinessCheck } from './observability/readiness.ts';
@@ -26,6 +27,8 @@ export interface RouteContext {
   readonly waits: LongPolls;
   readonly budgets: Budgets;
   readonly answers: SlowReaders;
+  /** The running lease calls, their answers that are not yet sent, and the releases of undelivered tasks. */
+  readonly deliveries: InFlight;
   readonly log: HttpLogger | null;
   /** Whether the server is shutting down, and refuses new work. */
   readonly isStopping: () => boolean;

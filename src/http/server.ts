@@ -6,6 +6,7 @@ import type { Keyring } from '../api/keys.ts';
 import { silentLogger, throttledWarnings } from '../api/logger.ts';
 import type { Queue } from '../api/queue.ts';
 import { definedFields } from '../core/fields.ts';
+import { InFlight } from '../core/in-flight.ts';
 import { REFUSALS } from '../core/refusals.ts';
 import type { PeerAnswers } from '../core/wire.ts';
 import type { App, HttpLogger, RouteContext } from './app.ts';
@@ -105,6 +106,8 @@ export interface HttpServer {
    * @param graceMs how long to wait for running calls, in milliseconds. Default: 3,000
    */
   stop(graceMs?: number): Promise<void>;
+  /** Resolves when the server has sent or released all tasks that it has leased. Call it after `stop`. */
+  untilDelivered(): Promise<void>;
 }
 
 export const DEFAULT_MAX_BODY_BYTES = 8 * 1024 * 1024;
@@ -157,6 +160,7 @@ export async function createServer(queue: Queue, options: ServerOptions = {}): P
     waits,
     budgets,
     answers,
+    deliveries: new InFlight(),
     log,
     isStopping: () => stopping !== null,
     connections: new Connections(app.server, budgets),
@@ -202,6 +206,7 @@ export async function createServer(queue: Queue, options: ServerOptions = {}): P
       stopping ??= stopServer(context, close, graceMs);
       return stopping;
     },
+    untilDelivered: () => context.deliveries.untilIdle(),
   };
 }
 

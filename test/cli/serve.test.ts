@@ -148,6 +148,23 @@ describe('ebbmark serve', () => {
     expect(performance.now() - at).toBeLessThan(5000);
   });
 
+  it('releases the tasks of a worker that leaves during the stop, before it has its answer', async () => {
+    const store = tempStore();
+    const server = await serve(['--store', store, '--max-payload-bytes', '16m']);
+    // The answer must be larger than the buffers of its socket.
+    const tasks = [{ payload: 'x'.repeat(16_000_000) }];
+    expect((await post(server.url, '/v1/topics/large/tasks', { tasks })).status).toBe(201);
+    const { socket } = await sendRaw(Number(new URL(server.url).port), rawPost('/v1/leases', '{}'));
+    await once(socket, 'data');
+    socket.pause();
+    server.child.kill('SIGTERM');
+    await server.until(/"msg":"stopping"/);
+    socket.resetAndDestroy();
+    expect(await server.ended).toMatchObject({ code: 0 });
+    const restarted = await serve(['--store', store]);
+    expect((await lease(restarted.url, {})).tasks.map(({ attempt }) => attempt)).toEqual([1]);
+  });
+
   it('ends at once by a second signal', async () => {
     const server = await serve();
     await sendHalfRequest(server.url);

@@ -1,5 +1,6 @@
 /** A server that stops, or gives a shard away, leaves each acknowledged task to the next owner (Q1). */
 import { expect, onTestFinished, test, vi } from 'vitest';
+import type { ClusterQueue } from '../../src/cluster/queue.ts';
 import { Router } from '../../src/cluster/router.ts';
 import { QueueError } from '../../src/core/errors.ts';
 import { wideTableOf } from '../../src/storage/cassandra/wide-tables.ts';
@@ -71,6 +72,15 @@ test('a server that stops releases the tasks of an answer that comes too late fo
     expect(atOwner.mock.calls.slice(0, 2).map(([method]) => method)).toEqual(['settle', 'settle']);
     // The delivered tasks have lapsed.
     expect((await owner.queue.topic('t/*')).counts).toMatchObject({ ready: topics.length - delivered.length });
+  }));
+
+test('a server that stops accepts releases until its HTTP server has delivered all tasks', () =>
+  inCluster({ ...CLUSTER, servers: 2, timeScale: 1 }, async ({ queue, loop, running }) => {
+    await fill(queue, namesOf('t/', 6));
+    const release = (await queue.lease({ max: 10 })).map(({ leaseId }) => ({ leaseId }));
+    const releasing = loop.sleep(500).then(async () => void (await queue.settle({ release })));
+    await Promise.all([releasing, (queue as ClusterQueue).stopAfter(releasing)]);
+    expect((await running[1]!.queue.topic('t/*')).counts).toMatchObject({ ready: 6, leased: 0 });
   }));
 
 test('a server that stops waits for the outcome of an enqueue that it has forwarded', () =>

@@ -106,7 +106,7 @@ export async function serve(flags: Flags, env: Environment): Promise<void> {
   if (newFile !== null) log.info({ path: newFile }, 'created a new store');
   const ownName = settings.advertise === null ? [] : [new URL(settings.advertise).hostname];
   const hosts = { anyAddress: settings.allowPublic, allowedHosts: [...settings.allowedHosts, ...ownName] };
-  const open: { stop(graceMs?: number): Promise<void> }[] = [queue];
+  const listeners: Pick<HttpServer, 'stop'>[] = [];
   let server: HttpServer;
   let url: string;
   let statusUrl: string | null = null;
@@ -135,7 +135,7 @@ export async function serve(flags: Flags, env: Environment): Promise<void> {
       ...(certificates.own === null ? {} : { tls: certificates.own }),
     });
     tenants = server;
-    open.push(server);
+    listeners.push(server);
     url = await server.listen(host, port);
     if (statusAddress !== null) {
       const statusServer = createStatusServer(queue, {
@@ -144,13 +144,13 @@ export async function serve(flags: Flags, env: Environment): Promise<void> {
         budgets: server.budgets,
         logLinesDropped: dropped,
       });
-      open.push(statusServer);
+      listeners.push(statusServer);
       const status = await statusServer.listen(statusAddress.host, statusAddress.port);
       statusUrl = `${status}/status`;
       log.info({ url: statusUrl }, 'status page');
     }
   } catch (error) {
-    await Promise.all(open.map((one) => one.stop(0)));
+    await Promise.all([queue.stop(), ...listeners.map((one) => one.stop(0))]);
     throw error;
   }
   if (!settings.listen.loopback && asksForKeys && certificates.own === null) {
@@ -182,7 +182,8 @@ export async function serve(flags: Flags, env: Environment): Promise<void> {
       if (err) log.fatal({ err }, 'uncaught error; stopping');
       else log.info({ signal }, 'stopping');
       // Stops all parts in parallel, so that other servers take over the shards while requests finish here.
-      await Promise.all(open.map((one) => one.stop(REQUESTS_MS)));
+      const closing = listeners.map((one) => one.stop(REQUESTS_MS));
+      await Promise.all([...closing, queue.stopAfter(server.untilDelivered())]);
       forget();
       log.info({}, 'stopped');
       await flush(FLUSH_MS);

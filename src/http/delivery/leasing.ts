@@ -14,12 +14,14 @@ const SUSPECT_SNOOZE_MS = 1_000;
  */
 export class Leasing {
   readonly #waits: RouteContext['waits'];
+  readonly #deliveries: RouteContext['deliveries'];
   readonly #budgets: RouteContext['budgets'];
   readonly #keyScheduler: RouteContext['keyScheduler'];
   readonly #log: RouteContext['log'];
 
-  constructor({ waits, budgets, keyScheduler, log }: RouteContext) {
+  constructor({ waits, deliveries, budgets, keyScheduler, log }: RouteContext) {
     this.#waits = waits;
+    this.#deliveries = deliveries;
     this.#budgets = budgets;
     this.#keyScheduler = keyScheduler;
     this.#log = log;
@@ -52,8 +54,8 @@ export class Leasing {
     { runsSuspect, ...request }: LeaseRequest,
     signal?: AbortSignal,
   ): Promise<readonly LeasedTask[]> {
-    const tasks = await this.#lease(reply, caller, request, signal);
-    // A server that stops can release nothing, so it withholds nothing.
+    const tasks = await this.#deliveries.track(this.#lease(reply, caller, request, signal));
+    // A server that stops may have no time to release tasks, so it withholds nothing.
     if (!runsSuspect || this.#waits.isStopping) return tasks;
     // `runsSuspect` means that the worker is running a task that may crash it. So the server withholds the tasks that
     // one more crash would dead-letter, and releases them with a delay. The worker could not reliably release them
@@ -101,9 +103,11 @@ export class Leasing {
   }
 
   #deliver(reply: FastifyReply, queue: TopicQueue, tasks: readonly LeasedTask[]): readonly LeasedTask[] {
+    if (tasks.length === 0) return tasks;
     // Keeps only the lease ids for the callback. Keeping `tasks` would retain parsed payloads, which no budget counts.
     const leases = tasks.map(({ leaseId }) => ({ leaseId }));
-    if (leases.length > 0) this.#waits.whenUnsent(reply.raw, () => this.#release(queue, leases));
+    this.#waits.whenUnsent(reply.raw, () => this.#release(queue, leases));
+    void this.#deliveries.track(new Promise((resolve) => this.#waits.whenOver(reply.raw, resolve)));
     return tasks;
   }
 
@@ -125,7 +129,8 @@ export class Leasing {
       isOver: () => this.#waits.isStopping,
       onError: (err) => this.#log?.warn({ err, tasks: leaseIds.length }, RELEASE_FAILED),
     };
-    void this.#budgets.returning(tasks.length, () => releaseUndelivered(context, leaseIds, delayMs));
+    const release = () => releaseUndelivered(context, leaseIds, delayMs);
+    void this.#deliveries.track(this.#budgets.returning(tasks.length, release));
   }
 }
 
