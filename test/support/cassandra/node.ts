@@ -111,7 +111,13 @@ export async function startCluster(
 export async function repair({ directory, jmxPort }: NodeOptions): Promise<void> {
   const nodetool = ['org.apache.cassandra.tools.NodeTool', '--host', '127.0.0.1', '--port', String(jmxPort)];
   const java = ['-Xmx128m', ...FRUGAL_JAVA, ...modulesAndClassPath(join(directory, 'conf'), await cassandraJars())];
-  await promisify(execFile)('java', [...java, ...nodetool, 'repair', '--full'], { timeout: REPAIR_MS });
+  const run = () => promisify(execFile)('java', [...java, ...nodetool, 'repair', '--full'], { timeout: REPAIR_MS });
+  await run().catch((error: Error) => {
+    // Without its connection, nodetool skips the remaining keyspaces. If the node has died, the second run fails too.
+    if (!error.message.includes('JMX connection closed')) throw error;
+    console.error('nodetool has lost its connection; repairing again');
+    return run();
+  });
 }
 
 /** Waits until a node knows its peers. A driver that connects earlier would never discover them. */
