@@ -26,6 +26,8 @@ const DRAIN_IDLE_MS = 15_000;
 const DRAIN_SETTLED_MS = 1_000;
 /** Each lease call of the drain ends within this time. A slower call points to a livelock, even if it ends later. */
 const DRAIN_LEASE_MS = 10_000;
+/** Once all servers are ready, a schedule catches up within this time. It allows for a 6 s time-out and two back-offs. */
+const CATCH_UP_MS = 15_000;
 /** The maximum latency of a message when no faults occur. */
 const MAX_LATENCY_MS = 50;
 /** The mean extra run time if a `Squatter` holds a task. It lets the leases of other workers expire meanwhile. */
@@ -72,6 +74,8 @@ export class Phases {
     const keeper = scenario.schedule === null ? null : new ScheduleKeeper(scenario.schedule, this.#world);
     await keeper?.create();
     this.setup = servers.calls.map(({ n }) => n);
+    // Comes after the setup, so that the rules on prompt delivery skip these topics.
+    for (const { name, patch } of scenario.prefixes) await inspector.configureWithRetry(name, patch);
 
     this.#faults.rates = scenario.rates;
     const faultComparer = new FaultComparer('fault comparer', this.#random.fork(), this.#world);
@@ -113,9 +117,7 @@ export class Phases {
     await servers.untilHealthy();
     this.violations.push(...(await Promise.all(idleWorkers.map((worker) => worker.checkWakeUp()))).flat());
     await inspector.prepareDrain();
-    if (keeper !== null && !(await loop.within(CALL_TIMEOUT_MS, keeper.delete()))) {
-      this.violations.push('liveness: the schedule missed a firing, or could not be deleted');
-    }
+    if (keeper !== null) await this.#checkSchedules(keeper);
     this.violations.push(...((await this.#deployment.checkRecovery?.(servers, this.#random)) ?? []));
     this.quietFrom = loop.now;
     await this.#drain();
@@ -282,13 +284,29 @@ export class Phases {
     await servers.direct((queue) => queue.settle({ ack }));
   }
 
+  /** Checks that the schedule makes up for its missed firings in time, and then deletes all schedules. */
+  async #checkSchedules(keeper: ScheduleKeeper): Promise<void> {
+    const { loop } = this.#world;
+    if (!(await loop.within(this.#withClockError(CATCH_UP_MS), keeper.untilCaughtUp())))
+      this.violations.push('liveness: the schedule has not caught up');
+    if (!(await loop.within(CALL_TIMEOUT_MS, keeper.delete())))
+      this.violations.push('liveness: the schedule could not be deleted');
+    this.violations.push(...keeper.violations);
+  }
+
+  /**
+   * Prolongs a wait for timers, because they fire late after a clock has jumped back. On SQLite, twice the wait is
+   * enough: after such a jump, the server's clock runs at half speed.
+   */
+  #withClockError(ms: number): number {
+    const { clockErrorMs } = this.#deployment;
+    return ms + (this.#world.scenario.store === 'sqlite' && clockErrorMs > 0 ? ms : clockErrorMs);
+  }
+
   /** Leases and acks tasks until no more appear. */
   async #drain(): Promise<void> {
-    const { loop, scenario } = this.#world;
-    // Adds `clockErrorMs`, because leases and delays end late after a clock has jumped back. On SQLite, twice the wait
-    // is enough: after such a jump, the server's clock runs at half speed.
-    const { clockErrorMs } = this.#deployment;
-    const idleMs = DRAIN_IDLE_MS + (scenario.store === 'sqlite' && clockErrorMs > 0 ? DRAIN_IDLE_MS : clockErrorMs);
+    const { loop } = this.#world;
+    const idleMs = this.#withClockError(DRAIN_IDLE_MS);
     let lastAt = loop.now;
     const workers = ['last worker 1', 'last worker 2'].map(async (name) => {
       const client = new Client(name, this.#random.fork(), this.#world);

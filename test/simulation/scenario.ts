@@ -68,6 +68,8 @@ export interface Scenario {
   readonly segmentSize: number;
   readonly rates: FaultRates;
   readonly topics: readonly { readonly name: string; readonly patch: SettingsPatch }[];
+  /** The prefixes that have limits. Their topics begin without limits of their own. */
+  readonly prefixes: Scenario['topics'];
   readonly producers: number;
   readonly workers: number;
   readonly operators: number;
@@ -247,6 +249,7 @@ export function drawScenario(
     segmentSize: random.pick(SEGMENT_SIZES),
     rates,
     topics: names.map((name) => ({ name, patch: { ...drawSettings(random, limits), ...drawShares(random) } })),
+    prefixes: [],
     producers: random.int(1, 4),
     workers: random.int(2, 4),
     operators: random.int(0, 2),
@@ -333,6 +336,20 @@ export function withQuotas(scenario: Scenario, random: Random): Scenario {
     patch: random.chance(0.15) ? { ...patch, maxWaitingBytes: random.pick([1_000, 4_000]) } : patch,
   }));
   return { ...scenario, topics };
+}
+
+/** In half of the runs with limits, moves them from topics to prefixes. Pass a separate `random`, as for `withOrder`. */
+export function withPrefixLimits(scenario: Scenario, random: Random): Scenario {
+  if (!scenario.limits || random.chance(0.5)) return scenario;
+  const prefixes = new Map<string, SettingsPatch>();
+  const topics = scenario.topics.map(({ name, patch }) => {
+    // Leaves `*` without limits, because they would also hold back the topics of other actors.
+    if (prefixOf(name) === '*') return { name, patch };
+    prefixes.set(prefixOf(name), drawLimits(random));
+    const { maxInFlight: _inFlight, minIntervalMs: _interval, cooldownMs: _cooldown, rate: _rate, ...others } = patch;
+    return { name, patch: others };
+  });
+  return { ...scenario, topics, prefixes: Array.from(prefixes, ([name, patch]) => ({ name, patch })) };
 }
 
 function drawShares(random: Random): SettingsPatch {

@@ -13,6 +13,7 @@ import {
   type StoreKind,
   settingsOf,
   withOrder,
+  withPrefixLimits,
   withQuotas,
 } from './scenario.ts';
 import { exceededQuotas } from './store-checks/quotas.ts';
@@ -57,7 +58,10 @@ const DELAYED_LATE_MS = 2 * DUE_TICK_MS;
 export async function simulate(seed: number, options: SimulationOptions = {}): Promise<Report> {
   const random = new Random(seed);
   const separate = new Random(~seed);
-  const scenario = withQuotas(withOrder(drawScenario(random.fork(), options), separate), separate);
+  const scenario = [withOrder, withQuotas, withPrefixLimits].reduce(
+    (drawn, vary) => vary(drawn, separate),
+    drawScenario(random.fork(), options),
+  );
   setKnobs(scenario.knobs);
   return run(seed, scenario, random, options).finally(setKnobs);
 }

@@ -87,9 +87,12 @@ export class Operator extends Client {
         await this.configureWithRetry(target, { paused: false });
         return;
       }
-      case 'limits':
-        await this.configure(topic, drawLimits(random));
+      case 'limits': {
+        // Favours a prefix that has limits, because a topic's own limits override them for the rest of the run.
+        const prefix = this.world.scenario.prefixes.find(({ name }) => name === prefixOf(topic));
+        await this.configure(prefix !== undefined && random.chance(0.8) ? prefix.name : topic, drawLimits(random));
         return;
+      }
       case 'block': {
         // No call lifts the block, so a timer must wake the topic.
         const blockedUntil = Math.ceil(this.world.servers.clock + random.exponential(random.pick([300, 3_000])));

@@ -4,8 +4,15 @@ import type { PlannedSchedule } from '../scenario.ts';
 import { IDLE_SCHEDULE } from './backlog.ts';
 import { Client, type World } from './client.ts';
 
-/** An actor that creates a schedule, may update its payload repeatedly, and finally deletes it. */
+/** The name of a schedule that is due each second, but paused. */
+const PAUSED = 'paused';
+
+/**
+ * An actor that creates a schedule, may update its payload repeatedly, and finally deletes it. It also keeps schedules
+ * that must never fire.
+ */
 export class ScheduleKeeper extends Client<World> {
+  readonly violations: string[] = [];
   readonly #plan: PlannedSchedule;
   #version = 0;
   /** The names of schedules that never fire. They sort first, so a server must read past them after a restart. */
@@ -20,6 +27,8 @@ export class ScheduleKeeper extends Client<World> {
   async create(): Promise<void> {
     for (const name of this.#idle) await this.world.servers.direct((queue) => queue.setSchedule(name, IDLE_SCHEDULE));
     await this.#deleteIdle(this.random.int(0, 3));
+    for (const change of [{}, { pattern: '* * * * * *', paused: true }])
+      await this.world.servers.direct((queue) => queue.setSchedule(PAUSED, { ...IDLE_SCHEDULE, ...change }));
     await this.configureWithRetry(this.#plan.topic, this.#plan.patch);
     while ((await this.#set()).kind !== 'ok') await this.sleep(this.random.exponential(50));
   }
@@ -34,15 +43,23 @@ export class ScheduleKeeper extends Client<World> {
     }
   }
 
-  /** Waits until all due firings have happened, then deletes the schedule. Runs after faults have stopped. */
-  async delete(): Promise<void> {
+  /** Waits until all due firings have happened. Runs after faults have stopped. */
+  async untilCaughtUp(): Promise<void> {
     const { name } = this.#plan;
     const due = this.world.servers.clock;
     for (;;) {
       const answer = await this.call('schedule', { name }, (queue) => queue.schedule(name));
-      if (answer.kind === 'ok' && answer.value.nextAt! > due) break;
+      if (answer.kind === 'ok' && answer.value.nextAt! > due) return;
       await this.sleep(100);
     }
+  }
+
+  /** Checks that the paused schedule has not fired, and deletes all schedules. Runs after faults have stopped. */
+  async delete(): Promise<void> {
+    const { name } = this.#plan;
+    const { fired } = await this.world.servers.direct((queue) => queue.schedule(PAUSED));
+    if (fired > 0) this.violations.push(`schedule: a paused schedule has fired ${fired} times`);
+    await this.world.servers.direct((queue) => queue.deleteSchedule(PAUSED));
     await this.#deleteIdle(0);
     for (;;) {
       const answer = await this.call('deleteSchedule', { name }, async (queue) => {

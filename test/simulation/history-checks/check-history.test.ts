@@ -547,6 +547,27 @@ describe('Q9: limits', () => {
     story.unansweredRpcs.push(rpc);
     expect(story.broken().includes('Q9')).toBe(isBroken);
   });
+  test.each([
+    [{}, ['Q9']],
+    [{ maxInFlight: 2 }, []],
+    [{ maxInFlight: null }, []],
+  ])('a second lease under maxInFlight 1 of the prefix, if the topic sets %j', (own, broken) => {
+    const story = limited({})
+      .call('configure', 3, { topic: '*', patch: { maxInFlight: 1 } }, ok(null))
+      .call('configure', 6, { topic: 't', patch: own }, ok(null))
+      .lease(10, [{ index: 1 }]);
+    expect(story.lease(20, [{ index: 2 }]).broken()).toEqual(broken);
+  });
+  test.each([
+    [3_000, []],
+    [3_002, ['time-out']],
+  ])('an extension to %i ms after the lease, with a maxRunMs of 3,000', (ms, broken) => {
+    const leaseId = 'lease-1-10';
+    const extend = [{ leaseId, ok: true as const, leaseUntil: EPOCH + 11 + ms }];
+    const answer = ok({ ack: [], nack: [], extend, progress: [], release: [] });
+    const story = limited({ maxRunMs: 3_000 }).lease(10, [{ index: 1 }]);
+    expect(story.call('settle', 20, { extend: [{ leaseId, leaseMs: 5_000 }] }, answer).broken()).toEqual(broken);
+  });
   test('one lease call that exceeds maxInFlight', () => {
     const story = limited({ maxInFlight: 1 }).lease(10, [{ index: 1 }, { index: 2 }], { max: 2 });
     expect(story.broken()).toEqual(['Q9']);
@@ -745,7 +766,7 @@ describe('a schedule that fires', () => {
   const story = (
     firings: Readonly<Record<number, number>>,
     changed: Partial<ScheduleInfo> = {},
-    payload = 1,
+    delivered: Partial<LeasedTask> = {},
   ): HistoryBuilder => {
     const all = new HistoryBuilder();
     all.schedule = { topic: 't', periodMs: 1_000 };
@@ -753,9 +774,10 @@ describe('a schedule that fires', () => {
     all.call('setSchedule', 17, { name: 's', input }, ok(told({})));
     const tasks = Object.entries(firings).map(([index, ms]) => ({
       index: Number(index),
-      payload,
+      payload: 1,
       messageId: `fired ${index}`,
       metadata: { 'ebbmark-fired-for': new Date(EPOCH + ms).toISOString() },
+      ...delivered,
     }));
     all.lease(3_400, tasks, { max: 10 });
     for (const { index } of tasks) all.settle(3_450, 'ack', `lease-${index}-3400`);
@@ -778,7 +800,13 @@ describe('a schedule that fires', () => {
     expect(story({ 1: 1_000, 2: 2_000, 3: 3_000, 4: extraFiring }).broken()).toEqual([rule]);
   });
   test('with another payload', () => {
-    expect(story({ 1: 1_000, 2: 2_000, 3: 3_000 }, {}, 2).broken()).toEqual(['Q1 schedule']);
+    expect(story({ 1: 1_000, 2: 2_000, 3: 3_000 }, {}, { payload: 2 }).broken()).toEqual(['Q1 schedule']);
+  });
+  test('more than a second late, passes only with faults', () => {
+    const late = story({ 1: 1_000, 2: 2_000, 3: 3_000 }, {}, { enqueuedAt: EPOCH + 3_000 });
+    expect(late.broken()).toEqual(['liveness']);
+    late.calm = false;
+    expect(late.broken()).toEqual([]);
   });
   test('with one time missing', () => {
     expect(story({ 1: 1_000, 3: 3_000 }).broken()).toEqual(['Q1 schedule']);

@@ -10,9 +10,9 @@ import { oneTaskPerMessageId } from './dedup.ts';
 import { Facts, name } from './facts.ts';
 import { highestFirst, matchesRequest, noMissedTasks, noStarvation } from './fairness.ts';
 import { fenced, forgedIsRefused, lostForGood, oneLease } from './fence.ts';
-import { limitsEnd, limitsHold } from './limits.ts';
+import { limitsEnd, limitsHold, runsAreLimited } from './limits.ts';
 import { noPhantomTasks, nothingLost, purgedIsGone } from './loss.ts';
-import { firedOnce } from './schedules.ts';
+import { firedOnce, firedOnTime } from './schedules.ts';
 
 /** Each rule returns its violations. */
 const RULES: readonly ((facts: Facts) => readonly string[])[] = [
@@ -31,11 +31,13 @@ const RULES: readonly ((facts: Facts) => readonly string[])[] = [
   matchesRequest,
   limitsHold,
   limitsEnd,
+  runsAreLimited,
   neverEarly,
   attemptsCount,
   drainedIsDrained,
   finalCounts,
   firedOnce,
+  firedOnTime,
 ];
 
 export function checkHistory(history: History): readonly string[] {

@@ -16,19 +16,35 @@ import {
   type Settlement,
 } from './facts.ts';
 
+/** A limit that a topic can override. A pause is different: it holds if the topic or any of its prefixes is paused. */
+type InheritedLimit = Exclude<Limit, 'paused'>;
+
+/** Returns all values that a limit may have had between two simulation times: the topic's own, or else its prefix's. */
+function valuesOf<K extends InheritedLimit>(
+  facts: Facts,
+  topic: string,
+  key: K,
+  from: number,
+  to: number,
+): readonly (TopicSettings[K] | null)[] {
+  const inherited = () => ownValuesOf(facts, topic, key, from, to, prefixOf(topic)).map((value) => value ?? null);
+  return ownValuesOf(facts, topic, key, from, to).flatMap((own) => (own === undefined ? inherited() : [own]));
+}
+
 /**
- * Returns all values that a setting may have had between two simulation times.
- * @param prefix asks for the setting of this prefix of the topic, instead of the topic's own
+ * Returns all values that the topic itself may have set between two simulation times. Undefined: it has set none.
+ * @param prefix asks for the values of this prefix of the topic instead
  */
-function valuesOf<K extends keyof TopicSettings>(
+function ownValuesOf<K extends Limit>(
   facts: Facts,
   topic: string,
   key: K,
   from: number,
   to: number,
   prefix?: string,
-): readonly TopicSettings[K][] {
-  let values: TopicSettings[K][] = [facts.settings(topic)[key]];
+): readonly (TopicSettings[K] | undefined)[] {
+  const initial = prefix === undefined ? facts.settings(topic)[key] : null;
+  let values: (TopicSettings[K] | undefined)[] = [initial ?? undefined];
   // The values of the `configure` calls so far. Each may take effect as late as `until`, so a slow call can overwrite
   // the value of a call that began after it.
   const pending: { readonly value: TopicSettings[K]; readonly until: number }[] = [];
@@ -74,12 +90,23 @@ export function limitsHold(facts: Facts): readonly string[] {
   return violations;
 }
 
+/** Checks that no extension lets a lease outlast the `maxRunMs` of its topic. */
+export function runsAreLimited(facts: Facts): readonly string[] {
+  return facts.deliveries.flatMap(({ topic, claimedAt, settlements }) => {
+    // Allow a millisecond, because the API rounds times.
+    const limit = claimedAt + (facts.settings(topic).maxRunMs ?? Number.POSITIVE_INFINITY) + 1;
+    return settlements
+      .filter(({ kind, ok, until }) => kind === 'extend' && ok === true && until! > limit)
+      .map(({ call, until }) => `time-out: ${name(call)} extended a lease of ${topic} to ${until! - claimedAt} ms`);
+  });
+}
+
 /** Checks that `why` never reports a wait longer than the interval, cooldown or rate that causes it. */
 export function limitsEnd(facts: Facts): readonly string[] {
   return facts.calls('why').flatMap((call) => {
     if (call.answer?.kind !== 'ok') return [];
     const { args, began, ended } = call;
-    const values = <K extends Limit>(key: K) => valuesOf(facts, args.topic, key, began.at, ended!.at);
+    const values = <K extends InheritedLimit>(key: K) => valuesOf(facts, args.topic, key, began.at, ended!.at);
     const lengths: Readonly<Record<string, readonly (number | null | undefined)[]>> = {
       interval: values('minIntervalMs'),
       cooldown: values('cooldownMs'),
@@ -95,7 +122,7 @@ export function limitsEnd(facts: Facts): readonly string[] {
   });
 }
 
-/** Whether the topic had this limit at any time. */
+/** Whether the topic or one of its prefixes had this limit at any time. */
 const isEverSet = (facts: Facts, topic: string, key: Limit): boolean =>
   Boolean(facts.settings(topic)[key]) ||
   facts.calls('configure').some(({ args }) => args.topic === topic && Boolean(args.patch[key]));
@@ -242,19 +269,15 @@ function pauses(facts: Facts, topic: string, deliveries: readonly Delivery[]): r
   const prefixes = new Set(facts.calls('configure').map(({ args }) => args.prefix));
   return deliveries.flatMap(({ call }) =>
     [...prefixes]
-      .filter((prefix) => valuesOf(facts, topic, 'paused', call.began.at, call.ended!.at, prefix).every(Boolean))
+      .filter((prefix) => ownValuesOf(facts, topic, 'paused', call.began.at, call.ended!.at, prefix).every(Boolean))
       .map((prefix) => `Q9: ${name(call)} got a task of ${topic} while ${prefix ?? topic} was paused`),
   );
 }
 
-/** Reports tasks that were leased before `blockedUntil`. A topic that sets none inherits its prefix's value. */
+/** Reports tasks that were leased before `blockedUntil`. */
 function blocks(facts: Facts, topic: string, deliveries: readonly Delivery[]): readonly string[] {
   return deliveries.flatMap(({ call, claimedAt }) => {
-    const values = (prefix?: string) => valuesOf(facts, topic, 'blockedUntil', call.began.at, call.ended!.at, prefix);
-    const until = loosest(
-      values().flatMap((own) => own ?? values(prefixOf(topic))),
-      Math.min,
-    );
+    const until = loosest(valuesOf(facts, topic, 'blockedUntil', call.began.at, call.ended!.at), Math.min);
     if (until === null || claimedAt >= until) return [];
     return [`Q9: ${name(call)} got a task of ${topic} ${until - claimedAt} ms before its block ended`];
   });

@@ -1,12 +1,16 @@
-/**
- * Checks that the schedule created exactly one task for each firing time up to the last `schedule` call, and at most
- * one for each later time. Outages excuse no missed firing, because `catchUpMs` is longer than any of them.
- */
+/** The rules for a schedule: it creates one task for each firing time, and does so on time. */
 import { isDeepStrictEqual } from 'node:util';
 import type { LeasedTask, TaskInfo } from '../../../src/api/queue.ts';
 import type { Call } from '../history.ts';
 import { type Facts, name } from './facts.ts';
 
+/** Without faults, the task of a firing is enqueued within this time. */
+const FIRED_MS = 1_000;
+
+/**
+ * Checks that the schedule created exactly one task for each firing time up to the last `schedule` call, and at most
+ * one for each later time. Outages excuse no missed firing, because `catchUpMs` is longer than any of them.
+ */
 export function firedOnce(facts: Facts): readonly string[] {
   const { schedule } = facts.history;
   const created = facts.calls('setSchedule').find(({ answer }) => answer?.kind === 'ok');
@@ -44,12 +48,25 @@ export function firedOnce(facts: Facts): readonly string[] {
   return violations;
 }
 
+/** Checks that no firing is late in a run without faults. `Phases` checks the catch-up after faults. */
+export function firedOnTime({ history, deliveries }: Facts): readonly string[] {
+  if (!history.calm) return [];
+  return deliveries.flatMap(({ topic, task }) => {
+    const lateMs = task.enqueuedAt - firingTimeOf(task);
+    const isLate = topic === history.schedule?.topic && lateMs > FIRED_MS;
+    return isLate ? [`liveness: the schedule enqueued ${task.id} ${lateMs} ms late`] : [];
+  });
+}
+
+const firingTimeOf = ({ metadata }: Pick<LeasedTask | TaskInfo, 'metadata'>): number =>
+  Date.parse(metadata['ebbmark-fired-for']!);
+
 /** Returns the ids of the schedule's tasks by firing time, from deliveries and from the final listing. */
 function firingsIn(facts: Facts, topic: string): ReadonlyMap<number, ReadonlySet<string>> {
   const found = new Map<number, Set<string>>();
-  const note = ({ id, metadata }: Pick<LeasedTask | TaskInfo, 'id' | 'metadata'>): void => {
-    const at = Date.parse(metadata['ebbmark-fired-for']!);
-    found.set(at, (found.get(at) ?? new Set()).add(id));
+  const note = (task: LeasedTask | TaskInfo): void => {
+    const at = firingTimeOf(task);
+    found.set(at, (found.get(at) ?? new Set()).add(task.id));
   };
   for (const task of facts.tasks.values()) {
     if (task.topic !== topic) continue;

@@ -129,6 +129,18 @@ export const MUTANTS: readonly Mutant[] = [
     'const lastLeaseAt = last([]);',
     { profile: 'crashes', seeds: 600 },
   ),
+  one(
+    'prefix-limits-ignored',
+    'a topic does not inherit `maxInFlight` from its prefix',
+    'this.#merged = { ...inherited, ...this.own };',
+    'this.#merged = { ...inherited, maxInFlight: null, ...this.own };',
+  ),
+  one(
+    'extended-past-time-out',
+    'an extension ignores the `maxRunMs` of its topic',
+    'const runLimit = row.leasedAt + (maxRunMs ?? Number.POSITIVE_INFINITY);',
+    'const runLimit = Number.POSITIVE_INFINITY;',
+  ),
   one('nobody-is-woken', 'a new task does not wake a waiting lease call', 'this.#wake(waiter, topic);', '', {
     profile: 'calm',
   }),
@@ -213,6 +225,34 @@ export const MUTANTS: readonly Mutant[] = [
     profile: 'schedules',
     seeds: 600,
   }),
+  one(
+    'firing-late',
+    'a schedule fires two seconds late',
+    'if (nextAt !== null) schedules.set(name, nextAt);',
+    'if (nextAt !== null) schedules.set(name, nextAt + 2_000);',
+    { profile: 'calm' },
+  ),
+  one(
+    'firing-late-after-restart',
+    'after a restart, a schedule waits 30 seconds before it catches up',
+    'setTimer(engine, isAhead(row, now) ? { ...row, nextAt: now } : row);',
+    'setTimer(engine, { ...row, nextAt: now + 30_000 });',
+    { profile: 'schedules' },
+  ),
+  one(
+    'paused-schedule-fires',
+    'a paused schedule fires',
+    'if (row === null || row.paused) return null;',
+    'if (row === null) return null;',
+    {
+      edits: [
+        {
+          find: 'const nextAt = paused ? null : timetable.next(after);',
+          replace: 'const nextAt = timetable.next(after);',
+        },
+      ],
+    },
+  ),
   // ── timers ────────────────────────────────────────────────────────────────────────────────────────────────────
   one(
     'delayed-too-early',
