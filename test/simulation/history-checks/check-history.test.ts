@@ -560,7 +560,7 @@ describe('Q9: limits', () => {
   });
   test.each([
     [3_000, []],
-    [3_002, ['time-out']],
+    [3_002, ['maxRunMs']],
   ])('an extension to %i ms after the lease, with a maxRunMs of 3,000', (ms, broken) => {
     const leaseId = 'lease-1-10';
     const extend = [{ leaseId, ok: true as const, leaseUntil: EPOCH + 11 + ms }];

@@ -97,7 +97,7 @@ export function runsAreLimited(facts: Facts): readonly string[] {
     const limit = claimedAt + (facts.settings(topic).maxRunMs ?? Number.POSITIVE_INFINITY) + 1;
     return settlements
       .filter(({ kind, ok, until }) => kind === 'extend' && ok === true && until! > limit)
-      .map(({ call, until }) => `time-out: ${name(call)} extended a lease of ${topic} to ${until! - claimedAt} ms`);
+      .map(({ call, until }) => `maxRunMs: ${name(call)} extended a lease of ${topic} to ${until! - claimedAt} ms`);
   });
 }
 
