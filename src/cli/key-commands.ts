@@ -36,7 +36,7 @@ export function addKeyCommands(program: Command, env: Environment): void {
     .option('--expires <time>', 'How long the key is valid, such as 90d (default: until it is revoked).', durationMs)
     .option(
       '--rate <n>',
-      'Most requests a second to each server; settlements count apart (default: no limit).',
+      'Most requests a second to each server; settlements do not count (default: no limit).',
       positive,
     )
     .option('--burst <n>', 'With --rate: most requests at once (default: as --rate).', positive)

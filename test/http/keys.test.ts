@@ -82,22 +82,28 @@ describe('the rate of a key', () => {
     expect((await send('GET', '/healthz', key)).status).toBe(200);
   });
 
-  it('counts settlements separately, so that other calls cannot cost a worker its leases', async () => {
+  it.each([
+    ['settle', (leaseId: string) => ({ extend: [{ leaseId, leaseMs: 30_000 }] })],
+    ['watch', (leaseId: string) => ({ leaseIds: [leaseId], waitMs: 0 })],
+  ])('refuses no %s call, which would cost a worker its leases', async (call, bodyOf) => {
     const { key } = await server.newKey({ rate: { perSecond: 1, burst: 1 } });
-    await server.queue.enqueue('rated', [{ payload: 1 }]);
-    const [{ leaseId }] = (await send('POST', '/v1/leases', key, { topics: ['rated'] })).json.tasks;
-    const extend = () => send('POST', '/v1/leases/settle', key, { extend: [{ leaseId, leaseMs: 30_000 }] });
+    await server.queue.enqueue(call, [{ payload: 1 }]);
+    const [{ leaseId }] = (await send('POST', '/v1/leases', key, { topics: [call] })).json.tasks;
     await eventually(async () => (await send('GET', '/v1/topics', key)).status === 429);
-    expect((await extend()).json).toMatchObject({ extend: [{ ok: true }] });
-    await eventually(async () => (await extend()).status === 429);
+    for (let count = 0; count < 20; count++) {
+      const { status, json } = await send('POST', `/v1/leases/${call}`, key, bodyOf(leaseId));
+      expect({ status, json }).toMatchObject({
+        status: 200,
+        json: call === 'settle' ? { extend: [{ ok: true }] } : { ended: [] },
+      });
+    }
   });
 
-  it('lets a worker watch its leases, although its other calls are refused', async () => {
-    const { key } = await server.newKey({ rate: { perSecond: 1, burst: 1 } });
-    await server.queue.enqueue('watched', [{ payload: 1 }]);
-    const [{ leaseId }] = (await send('POST', '/v1/leases', key, { topics: ['watched'] })).json.tasks;
-    await eventually(async () => (await send('GET', '/v1/topics', key)).status === 429);
-    expect((await send('POST', '/v1/leases/watch', key, { leaseIds: [leaseId], waitMs: 0 })).status).toBe(200);
+  it('counts the settlements of a key that may not consume', async () => {
+    const { key } = await server.newKey({ roles: ['produce'], rate: { perSecond: 1, burst: 1 } });
+    const settle = async () => (await send('POST', '/v1/leases/settle', key, {})).status;
+    expect(await settle()).toBe(403);
+    await eventually(async () => (await settle()) === 429);
   });
 });
 

@@ -27,7 +27,7 @@ export const KeyInput = Strict(
     rate: Optional(
       Strict(
         { perSecond, burst: Optional(burst) },
-        'How many requests each server accepts. The calls below /v1/leases/ have a second limit of this size. `burst` defaults to `perSecond`. Default: no limit.',
+        'How many requests each server accepts. The calls below /v1/leases/ do not count, so that no task loses its lease. `burst` defaults to `perSecond`. Default: no limit.',
         { examples: [{ perSecond: 100, burst: 200 }] },
       ),
     ),

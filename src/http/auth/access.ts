@@ -75,9 +75,7 @@ export function controlAccess(
   // If the server requires keys, callers without one see no topics.
   const seen = keys === null ? queue : new ScopedQueue(queue, []);
   const anybody: Caller = { key: null, account: accounts.anonymous, since: 0, queue: seen, recheck: async () => {} };
-  // Calls about running leases, such as settlements, have a rate limit of their own. Otherwise a key's other calls
-  // could use up its rate, and its leases would expire.
-  const [leaseLimits, otherLimits] = [new RateLimits(), new RateLimits()];
+  const rateLimits = new RateLimits();
   const views = new WeakMap<Account, TopicQueue>();
 
   const queueOf = (key: KeyRow): TopicQueue => {
@@ -126,10 +124,10 @@ export function controlAccess(
         if (!(await keys.isValid(key))) throw unauthenticated();
       },
     };
-    const limits = request.routeOptions.url?.startsWith('/v1/leases/') ? leaseLimits : otherLimits;
-    const waitMs = limits.take(key, performance.now());
+    const denial = denialOf(key, access);
+    const waitMs = denial === null && isAboutHeldLeases(request) ? 0 : rateLimits.take(key, performance.now());
     if (waitMs > 0) reply.header('retry-after', Math.ceil(waitMs / 1000));
-    request.denial = waitMs > 0 ? new QueueError('rate-limited', rateText(key)) : denialOf(key, access);
+    request.denial = waitMs > 0 ? new QueueError('rate-limited', rateText(key)) : denial;
   });
   // Checks the key again after the body has arrived. A caller could delay its body until after the key's revocation.
   app.addHook('preHandler', (request, _reply, done) => {
@@ -145,6 +143,13 @@ export function controlAccess(
     return payload;
   });
 }
+
+/**
+ * Whether a call settles, extends or watches leases, or keeps a worker present. No rate applies to these calls, because
+ * refusing them makes healthy tasks lose their leases. `KeyScheduler` still keeps a flood from delaying other keys (Q10).
+ */
+const isAboutHeldLeases = ({ routeOptions }: FastifyRequest): boolean =>
+  routeOptions.url?.startsWith('/v1/leases/') === true;
 
 /** Whether a request carries the secret of the servers on this store. */
 export const isFromPeer = ({ headers: { authorization } }: FastifyRequest, peers: PeerAnswers | undefined): boolean =>
