@@ -10,6 +10,7 @@ const settingType = (name: string) => (isSettingName(name) ? TOPIC_SETTINGS[name
 /**
  * Widens the fields of `Options`:
  * - `…Ms` also takes a `Duration` such as `'5m'`, a time takes a Date, and a rate takes `'100/m'`.
+ * - The same holds inside a rate, and inside `ifOwn`.
  * - `payload` takes any type, because TypeScript refuses a value of an `interface` type as a `JsonValue`.
  * - An optional field takes `undefined`, even under `exactOptionalPropertyTypes`.
  */
@@ -22,10 +23,12 @@ export type WithUnits<Options> = {
         : K extends 'runAt' | SettingOf<'time'>
           ? Date
           : K extends SettingOf<'rate'>
-            ? Rate
-            : K extends 'payload'
-              ? unknown
-              : never);
+            ? Rate | WithUnits<Options[K]>
+            : K extends 'ifOwn'
+              ? WithUnits<Options[K]>
+              : K extends 'payload'
+                ? unknown
+                : never);
 };
 
 /**
@@ -49,8 +52,9 @@ function plainValue(name: string, value: unknown): unknown {
   }
   // Rounds up, because a delay that the caller computes with random jitter is often not an integer.
   if (typeof value === 'number' && name === 'delayMs') return Math.ceil(value);
-  if (typeof value !== 'string') return value;
   const isRate = settingType(name) === 'rate';
+  if (typeof value === 'object' && (isRate || name === 'ifOwn')) return value && withoutUnits(value);
+  if (typeof value !== 'string') return value;
   if (!isRate && !name.endsWith('Ms')) return value;
   const parsed = isRate ? parseRate(value) : parseDuration(value);
   if (parsed !== null) return parsed;

@@ -13,6 +13,9 @@ onBoth('operations', (it) => {
     const { settings } = await client.configure('pay/*', { rate: '100/m', cooldownMs: '2s', blockedUntil });
     const rate = { tasks: 100, perMs: 60_000, burst: 100 };
     expect(settings).toMatchObject({ rate, cooldownMs: 2_000, blockedUntil: blockedUntil.getTime() });
+    const ifOwn = { rate: '100/m', cooldownMs: '2s', blockedUntil } as const;
+    const changed = await client.configure('pay/*', { rate: { tasks: 1, perMs: '1h', burst: 2 }, ifOwn });
+    expect(changed.settings.rate).toEqual({ tasks: 1, perMs: 3_600_000, burst: 2 });
     await client.setSchedule('daily', { topic: 'reports', pattern: '0 8 * * *', payload: 1, ttlMs: '1h' });
     expect(await client.schedule('daily')).toMatchObject({ ttlMs: 3_600_000 });
     // @ts-expect-error no unit
