@@ -1,6 +1,9 @@
 /**
  * The lease watcher keeps a long poll open on the leases of one subscriber. So a handler learns of a cancel within a
  * second, however long its lease is. A task that is settled quickly starts no poll, and so costs no call.
+ *
+ * A new lease needs a new poll. Aborting the old one closes its connection, and drops an answer that is in transit. On a
+ * slow link, a busy worker would never get an answer. So a poll with new leases is short, and always runs to its end.
  */
 
 import { ROOT_CONTEXT } from '@opentelemetry/api';
@@ -10,12 +13,15 @@ import { halvesOf } from '../core/halves.ts';
 import { callIn } from '../telemetry/spans.ts';
 import type { Backend } from './backend.ts';
 import { ConnectionError, isRefusal } from './errors.ts';
+import { HttpQueue } from './http-queue.ts';
 
 /** How often the watcher looks for new leases. It starts at most one watch in this time. */
 const TICK_MS = 500;
 /** A lease starts a watch only once it is this old, so that quick tasks cost no extra call. */
 const MIN_AGE_MS = 250;
 const WAIT_MS = 20_000;
+/** The wait of a short poll. On a fast link, it ends before the next tick. */
+const SHORT_WAIT_MS = 400;
 const PAUSE_AFTER_ERROR_MS = 2_000;
 
 interface Lease {
@@ -26,6 +32,7 @@ interface Lease {
 
 interface Watch {
   readonly leases: ReadonlyMap<string, Lease>;
+  readonly isShort: boolean;
   readonly controller: AbortController;
 }
 
@@ -34,6 +41,8 @@ export class LeaseWatcher {
   readonly #leases: ReadonlySet<Lease>;
   #timer: NodeJS.Timeout | null = null;
   #watch: Watch | null = null;
+  /** The leases that any watch has included. */
+  readonly #known = new WeakSet<Lease>();
   #pausedUntil = 0;
 
   /** @param leases the subscriber's leases, which the caller keeps up to date */
@@ -65,12 +74,15 @@ export class LeaseWatcher {
     const needsWatch = ({ leaseId, arrivedAt }: Lease) =>
       now - arrivedAt >= MIN_AGE_MS && !this.#watch?.leases.has(leaseId);
     if (leases.length === 0) this.#stop();
-    else if (now >= this.#pausedUntil && leases.some(needsWatch)) {
+    else if (now >= this.#pausedUntil && !this.#watch?.isShort && leases.some(needsWatch)) {
       this.#endWatch();
       const watch = {
         leases: new Map(leases.map((lease) => [lease.leaseId, lease])),
+        // In process, an abort loses nothing. And on a `TestQueue`, a short poll would not end in real time.
+        isShort: this.#backend instanceof HttpQueue && leases.some((lease) => !this.#known.has(lease)),
         controller: new AbortController(),
       };
+      for (const lease of leases) this.#known.add(lease);
       this.#watch = watch;
       const ids = [...watch.leases.keys()];
       for (let from = 0; from < ids.length; from += LEASE_TASKS)
@@ -79,7 +91,7 @@ export class LeaseWatcher {
   }
 
   async #poll(watch: Watch, leaseIds: readonly string[]): Promise<void> {
-    const request = { leaseIds, waitMs: WAIT_MS, signal: watch.controller.signal };
+    const request = { leaseIds, waitMs: watch.isShort ? SHORT_WAIT_MS : WAIT_MS, signal: watch.controller.signal };
     try {
       const { ended } = await callIn(ROOT_CONTEXT, () => this.#backend.watchLeases(request));
       for (const { leaseId, cause, detail } of ended) watch.leases.get(leaseId)?.end(cause, detail);

@@ -1,7 +1,8 @@
 /** How a subscriber's attempts end, and what they leave behind. */
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { once } from 'node:events';
-import { expect, onTestFinished } from 'vitest';
+import { setTimeout as delay } from 'node:timers/promises';
+import { expect, onTestFinished, vi } from 'vitest';
 import { HttpQueue } from '../../src/client/http-queue.ts';
 import {
   AttemptEndedError,
@@ -17,7 +18,8 @@ import { deferred } from '../../src/engine/util/deferred.ts';
 import type { Queue } from '../../src/index.ts';
 import { eventually, serverForTest } from '../http/support/server.ts';
 import { tasksOf } from '../support/queue.ts';
-import { it, onBoth, startTapped, startWorld, untilState } from './support/queue.ts';
+import { TcpProxy } from '../support/tcp-proxy.ts';
+import { clientFor, it, onBoth, startTapped, startWorld, untilState } from './support/queue.ts';
 
 /** So long that no extension can be what tells the worker. */
 const leaseMs = 3_600_000;
@@ -369,6 +371,23 @@ it('a cancel reaches its handler although a proxy finds the watch too large', as
   const [, , { value: task }] = await Promise.all([tasks.next(), tasks.next(), tasks.next()]);
   await queue.cancel('t', task.id);
   await aborted(task);
+  expect(task.signal.reason).toMatchObject({ code: 'cancelled' });
+});
+
+it('a cancel reaches its handler over a slow link, while new leases keep arriving', async () => {
+  const { queue, url } = await serverForTest();
+  const proxy = new TcpProxy(new URL(url).host);
+  onTestFinished(() => proxy.close());
+  const client = clientFor(`http://127.0.0.1:${await proxy.listen()}`);
+  await queue.enqueue('t', tasksOf(40));
+  const tasks = client.subscriber('t', { leaseMs, prefetch: 0 })[Symbol.asyncIterator]();
+  const { value: task } = await tasks.next();
+  const watchLeases = queue.watchLeases.bind(queue);
+  // A watch's answer is in transit for longer than the watcher's tick, and a new lease arrives between any two ticks.
+  vi.spyOn(queue, 'watchLeases').mockImplementation(async (request) => delay(500, await watchLeases(request)));
+  proxy.delayMs = 200;
+  await queue.cancel('t', task.id);
+  for (let taken = 1; taken < 40 && !task.signal.aborted; taken++) await tasks.next();
   expect(task.signal.reason).toMatchObject({ code: 'cancelled' });
 });
 
