@@ -753,3 +753,23 @@ def test_the_time_to_rebuild_a_batch_does_not_send_it_back(server: Server, topic
         await worker
 
     run(server, body)
+
+
+def test_a_batch_handler_may_return_asyncio_tasks(server: Server, topic: str) -> None:
+    async def invert(task: AsyncTask) -> object:
+        await asyncio.sleep(0)
+        return 1 / task.payload
+
+    async def body(client: AsyncClient) -> None:
+        async def handle(tasks: Sequence[AsyncTask]) -> list[object]:
+            return [asyncio.create_task(invert(task)) for task in tasks]
+
+        good, bad = [await client.publisher().publish(topic, number, max_attempts=1) for number in (2, 0)]
+        worker = asyncio.create_task(client.subscriber(topic).run_batch(handle, size=2))
+        assert await good.result(PATIENCE) == 0.5
+        with pytest.raises(TaskFailedError, match="ZeroDivisionError"):
+            await bad.result(PATIENCE)
+        await client.drain()
+        await worker
+
+    run(server, body)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextvars
 import json
 import smtplib
@@ -517,3 +518,35 @@ def test_a_lease_is_extended_while_its_result_waits_for_a_connection(
     monkeypatch.undo()
     client._use().engine.submit(client._use().settlements._flush)
     assert client.result(topic, task.id) == "large"
+
+
+def test_a_time_out_that_is_set_during_the_attempt_is_reported(client: Client, topic: str) -> None:
+    published = client.publisher().publish(topic, 1, max_attempts=1)
+    task = client.subscriber(topic, lease_time=4).next_task()
+    client.configure(topic, max_run=0.2)
+    with pytest.raises(TaskFailedError, match="ran for longer than its topic's new time-out"):
+        published.result(PATIENCE)
+    assert task.signal.reason is not None
+    assert task.signal.reason.code == "timed-out"
+
+
+def test_a_cancel_arrives_over_a_slow_link_while_new_leases_keep_arriving(
+    client: Client, topic: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    request = Core.request
+
+    async def delay_watches(core: Core, method: str, path: str, *rest: Any, **options: Any) -> Any:
+        answer = await request(core, method, path, *rest, **options)
+        # The answer is in transit for longer than the watcher's tick.
+        return await asyncio.sleep(0.7, answer) if path.endswith("/watch") else answer
+
+    monkeypatch.setattr(Core, "request", delay_watches)
+    client.publisher().publish_many(NewTask(topic, number) for number in range(100))
+    subscriber = client.subscriber(topic, lease_time=3600)
+    held = [subscriber.next_task()]
+    client.cancel(topic, held[0].id)
+    while len(held) < 100 and not held[0].signal.wait(0.1):
+        held.append(subscriber.next_task())
+    assert held[0].signal.aborted
+    for task in held[1:]:
+        task.release()

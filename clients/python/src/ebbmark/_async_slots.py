@@ -75,6 +75,15 @@ def _call_soon(loop: asyncio.AbstractEventLoop, callback: Callable[[], None]) ->
         loop.call_soon_threadsafe(callback)
 
 
+async def _resolved(outcomes: Sequence[object]) -> Sequence[object]:
+    """Waits for the outcomes that are asyncio tasks or futures, and replaces each with its result or its error."""
+    futures: dict[int, asyncio.Future[object]] = {at: one for at, one in enumerate(outcomes) if asyncio.isfuture(one)}
+    if not futures:
+        return outcomes
+    ended = dict(zip(futures, await asyncio.gather(*futures.values(), return_exceptions=True), strict=True))
+    return [ended.get(at, one) for at, one in enumerate(outcomes)]
+
+
 async def _run_once(worker: Worker, slot: Slot, handler: BatchHandler, cancels: _Cancels) -> None:
     was_stopped = worker.leasing.is_stopped
     leases = [lease for lease in await awaited(worker.take()) if lease.is_open]
@@ -107,7 +116,7 @@ async def _run_once(worker: Worker, slot: Slot, handler: BatchHandler, cancels: 
         on_subtask_exit(fail)
         record_jobs(slot.jobs)
         try:
-            outcomes = outcomes_of(await handler(tuple(tasks)), len(tasks))
+            outcomes = await _resolved(outcomes_of(await handler(tuple(tasks)), len(tasks)))
         except (KeyboardInterrupt, GeneratorExit):
             raise
         except BaseException as error:

@@ -131,9 +131,10 @@ class ChildProcess:
             return task.signal.reason or (ClientDrainingError() if is_left_over else None)
 
         self._send((task._wire, task._payload_type))
-        while (settlement := self._receive(reason_to_kill)) is not None:
-            number, kind, fields = settlement
-            self._send((number, task._settler.settle(kind, fields).exception()))
+        with contextlib.suppress(ClientDrainingError):  # The task is settled, so the kill is not a failure.
+            while (settlement := self._receive(reason_to_kill)) is not None:
+                number, kind, fields = settlement
+                self._send((number, task._settler.settle(kind, fields).exception()))
         if not task.settled:
             raise EbbmarkError("the handler's process failed to settle the task")
 

@@ -154,9 +154,12 @@ class LeaseExtender:
             lease.timer = self._loop.call_at(lease.times_out_at, self._time_out, lease, seconds)
 
     def _time_out(self, lease: Lease, seconds: float) -> None:
+        self._end_as_timed_out(lease, f"the attempt ran for longer than its time-out of {seconds:g} s", seconds)
+
+    def _end_as_timed_out(self, lease: Lease, detail: str, seconds: float) -> None:
+        """Reports the time-out to the server. Unreported, it would look like a crash, and make the task a suspect."""
         if self._take_back(lease):
             return
-        detail = f"the attempt ran for longer than its time-out of {seconds:g} s"
         if lease.is_open:
             log.warning("timed out task %s of %s after %g s", safe_id(lease.task), lease.task["topic"], seconds)
         self.abort(lease, AttemptEndedError("timed-out", detail), "nack", encode_fields(reason=detail, timedOut=True))
@@ -219,6 +222,9 @@ class LeaseExtender:
                 lease.ends_at = asked_at + self._times.lease
                 lease.max_run_ms = outcome.get("maxRunMs")
                 self._set_timer(lease)
+            elif outcome.get("code") == "run-limit":
+                detail = "the attempt ran for longer than its topic's new time-out"
+                self._end_as_timed_out(lease, detail, round(asked_at - lease.leased_at, 1))
             elif isinstance(refusal := _refusal(outcome), AttemptEndedError):
                 self._lose(lease, refusal)
 
@@ -330,8 +336,6 @@ class LeaseExtender:
 
 def _refusal(outcome: wire.Settled) -> QueueError:
     code, detail = outcome.get("code", "internal"), outcome.get("detail", "")
-    if code == "run-limit":
-        return AttemptEndedError("timed-out", detail)
     if code in ("lease-lost", "lease-invalid"):
         return AttemptEndedError(outcome.get("cause", "lease-lost"), detail)
     return queue_error(code, detail)

@@ -1,4 +1,8 @@
-"""Learns within a second that the server has ended a lease, by a long poll for all leases of a client."""
+"""Learns within a second that the server has ended a lease, by a long poll for all leases of a client.
+
+A new lease needs a new poll. Cancelling the old one closes its connection, and drops an answer that is in transit. On a
+slow link, a busy worker would never get an answer. So a poll with new leases is short, and always runs to its end.
+"""
 
 from __future__ import annotations
 
@@ -17,6 +21,8 @@ _TICK_SECONDS = 0.5
 _MIN_AGE_SECONDS = 0.25
 """Only a lease of this age starts a new long poll, so that quick tasks cost no call."""
 _WAIT_SECONDS = 20.0
+_SHORT_WAIT_SECONDS = 0.4
+"""On a fast link, a short poll ends before the next tick."""
 _CALL_LEASES = 1000
 
 
@@ -26,6 +32,9 @@ class LeaseWatcher:
         self._leases: dict[str, tuple[Lease, Callable[[Lease, AttemptEndedError], None]]] = {}
         self._watched: set[str] = set()
         """The lease ids of the calls that are under way."""
+        self._known: set[str] = set()
+        """The lease ids of the latest calls, whether or not they have ended."""
+        self._is_short = False
         self._calls: set[asyncio.Task[None]] = set()
         self._timer: asyncio.TimerHandle | None = None
 
@@ -48,12 +57,15 @@ class LeaseWatcher:
             return
         loop = self._core.loop
         self._timer = loop.call_later(_TICK_SECONDS, self._tick)
+        if self._is_short and self._watched:
+            return
         open_leases = {id: lease for id, (lease, _) in self._leases.items() if lease.is_open}
         cutoff = loop.time() - _MIN_AGE_SECONDS
         if any(lease.leased_at <= cutoff and id not in self._watched for id, lease in open_leases.items()):
             self._cancel_calls()
             ids = list(open_leases)
-            self._watched = set(ids)
+            self._is_short = not self._known.issuperset(ids)
+            self._watched, self._known = set(ids), set(ids)
             self._calls = {
                 loop.create_task(self._watch(ids[at : at + _CALL_LEASES])) for at in range(0, len(ids), _CALL_LEASES)
             }
@@ -64,10 +76,11 @@ class LeaseWatcher:
         self._calls, self._watched = set(), set()
 
     async def _watch(self, ids: list[str]) -> None:
-        body = encode({"leaseIds": ids, "waitMs": round(_WAIT_SECONDS * 1000)}, "leaseIds")
+        seconds = _SHORT_WAIT_SECONDS if self._is_short else _WAIT_SECONDS
+        body = encode({"leaseIds": ids, "waitMs": round(seconds * 1000)}, "leaseIds")
         # Ignores most errors: the next tick polls again, and a refused extension also reveals an ended lease.
         try:
-            answer = await self._core.request("POST", "/v1/leases/watch", body, _WAIT_SECONDS)
+            answer = await self._core.request("POST", "/v1/leases/watch", body, seconds)
         except EbbmarkError as error:
             if is_too_large(error) and (half := len(ids) // 2):
                 await asyncio.gather(self._watch(ids[:half]), self._watch(ids[half:]))
