@@ -57,7 +57,7 @@ class LeaseWatcher:
             return
         loop = self._core.loop
         self._timer = loop.call_later(_TICK_SECONDS, self._tick)
-        if self._is_short and self._watched:
+        if self._is_short and not all(call.done() for call in self._calls):
             return
         open_leases = {id: lease for id, (lease, _) in self._leases.items() if lease.is_open}
         cutoff = loop.time() - _MIN_AGE_SECONDS
