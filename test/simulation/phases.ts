@@ -27,7 +27,7 @@ const DRAIN_SETTLED_MS = 1_000;
 /** Each lease call of the drain ends within this time. A slower call points to a livelock, even if it ends later. */
 const DRAIN_LEASE_MS = 10_000;
 /** Once all servers are ready, a schedule catches up within this time. It allows for a 6 s time-out and two back-offs. */
-const CATCH_UP_MS = 15_000;
+const CAUGHT_UP_MS = 15_000;
 /** The maximum latency of a message when no faults occur. */
 const MAX_LATENCY_MS = 50;
 /** The mean extra run time if a `Squatter` holds a task. It lets the leases of other workers expire meanwhile. */
@@ -287,7 +287,7 @@ export class Phases {
   /** Checks that the schedule makes up for its missed firings in time, and then deletes all schedules. */
   async #checkSchedules(keeper: ScheduleKeeper): Promise<void> {
     const { loop } = this.#world;
-    if (!(await loop.within(this.#withClockError(CATCH_UP_MS), keeper.untilCaughtUp())))
+    if (!(await loop.within(this.#withClockError(CAUGHT_UP_MS), keeper.untilCaughtUp())))
       this.violations.push('liveness: the schedule has not caught up');
     if (!(await loop.within(CALL_TIMEOUT_MS, keeper.delete())))
       this.violations.push('liveness: the schedule could not be deleted');
