@@ -65,8 +65,11 @@ type Ring = readonly (Source | null)[];
 
 /** One pass of a lease call over the servers that may have tasks for it. */
 interface Round {
-  /** Whether this server is stopping. The round then asks no further server, so that it ends before the stop does. */
-  isStopped(): boolean;
+  /**
+   * Whether the worker has left, or this server is stopping. The round then asks no further server. It would have to
+   * release those tasks, and a release that comes too late costs each an attempt.
+   */
+  isOver(): boolean;
   /** Identifies the call's topics and priorities. Calls with the same value share an entry in `#rotations`. */
   readonly selection: string;
   /** The tier that a call with `order: 'priority'` is leasing from. Servers take turns separately per tier (Q8). */
@@ -163,7 +166,7 @@ export class LeaseFanOut {
         answerBy: null,
         bytes: 0,
         heapBytes: 0,
-        isStopped,
+        isOver,
       };
       if (others.length > 0) await this.#take(round, isHere, asked, immediate);
       const { tasks: found, errors } = round;
@@ -269,7 +272,7 @@ export class LeaseFanOut {
     const room = had === 0 ? max : Math.min(max - had, Math.floor(((ANSWER_BYTES - round.bytes) * had) / round.bytes));
     const { heapBytes } = round;
     const isTooLarge = heapBytes > KNOBS.smallContentBytes && this.#heldBytes > KNOBS.decodingBytes;
-    if (room <= 0 || isTooLarge || round.isStopped()) return true;
+    if (room <= 0 || isTooLarge || round.isOver()) return true;
     const leasing = source.lease({ ...request, max: room }).catch((error: unknown) => {
       round.errors.set(source.name, error);
       return [];

@@ -30,6 +30,16 @@ async function failAll(queue: Queue): Promise<void> {
   await nackAll(queue, await queue.lease({ max: 100 }), { dead: true, reason: 'r' });
 }
 
+test('a lease call asks no further server once its worker has left', () =>
+  inCluster(CLUSTER, async ({ queue, running }) => {
+    await fill(queue, await topicsOf(queue));
+    const worker = new AbortController();
+    const leasing = queue.lease({ max: 3, signal: worker.signal });
+    worker.abort();
+    expect(await leasing).toEqual([]);
+    expect(running.filter((server) => server.queue.status().delivered > 0)).toHaveLength(1);
+  }));
+
 describe.each([1, 2])('while server %d fails over', (victim) => {
   /** Runs `check` right after the kill. Each server had a topic with ten dead letters. */
   const afterKill = (
