@@ -11,6 +11,8 @@ export const SETTINGS = {
 };
 /** The engine requeues a task this long after its lease has ended. */
 const GRACE_MS = 100;
+/** The engine finds a delayed task due within this time: a tick of its timer, and a read. */
+const FOUND_DUE_MS = 50;
 /** The first position for redriven tasks. It is so low that an ordered topic serves them before all other tasks. */
 const FRONT = -1e9;
 
@@ -36,6 +38,11 @@ export interface Task {
   isReplaced: boolean;
   /** An earlier task with the same message id, which must end before this one becomes ready. */
   heldBy: Task | null;
+  /**
+   * The tasks that fell due just before the end of `heldBy`. The engine may find them due only after this task has joined
+   * the order, so either may come first (docs/limits.md).
+   */
+  mayOvertake: readonly Task[];
 }
 
 const isTooLate = (dueAt: number, expiresAt: number | null): boolean => expiresAt !== null && dueAt >= expiresAt;
@@ -89,7 +96,7 @@ export class Reference {
     const task: Task = {
       ...{ id: '', messageId, state: 'ready', payload, priority, attempt: 0, maxAttempts, expiresAt, until: 0 },
       ...{ progress: null, settledAt: null, position: ++this.#positions, hasBegun: false, isReplaced: false },
-      ...{ enqueuedAt: this.now, heldBy: this.runningWith(input.messageId) },
+      ...{ enqueuedAt: this.now, heldBy: this.runningWith(input.messageId), mayOvertake: [] },
     };
     this.#move(task, dueAt);
     this.tasks.push(task);
@@ -111,7 +118,9 @@ export class Reference {
     if (!this.#order.ordered) return ready.filter(({ priority }) => ready.every((other) => other.priority <= priority));
     const isStopped = this.#order.stopAtDead && this.in('dead').length > 0;
     if (isStopped || this.in('leased').length > 0 || this.in('delayed').some(({ hasBegun }) => hasBegun)) return [];
-    return ready.sort((a, b) => a.position - b.position).slice(0, 1);
+    return ready.filter(({ position, mayOvertake }) =>
+      ready.every((other) => other.position >= position || mayOvertake.includes(other)),
+    );
   }
 
   lease(task: Task): void {
@@ -179,14 +188,20 @@ export class Reference {
       const expiry = expiresAt ?? Number.POSITIVE_INFINITY;
       return state === 'ready' || heldBy !== null ? expiry : state === 'delayed' ? Math.min(until, expiry) : until;
     };
+    const fellDue: Task[] = [];
     for (;;) {
       const [task] = this.in('ready', 'delayed', 'leased', 'dead').sort((a, b) => timeOf(a) - timeOf(b));
       if (task === undefined || timeOf(task) > time) break;
       this.now = Math.max(this.now, timeOf(task));
+      const held = this.tasks.filter(({ heldBy }) => heldBy === task);
       if (task.state === 'leased') this.fail(task, 0, false);
       else if (task.state === 'dead' || (task.expiresAt ?? Number.POSITIVE_INFINITY) <= this.now)
         this.end(task, 'expired');
-      else this.#move(task, this.now);
+      else {
+        this.#move(task, this.now);
+        fellDue.push(task);
+      }
+      for (const one of held) one.mayOvertake = fellDue.filter(({ until }) => until > this.now - FOUND_DUE_MS);
     }
     this.now = time;
   }
@@ -194,7 +209,8 @@ export class Reference {
   /** In an ordered topic, a task keeps its position once it has failed. A delayed task gets its position when it is due. */
   #move(task: Task, dueAt: number): void {
     if (!this.#order.ordered || task.attempt === 0) task.hasBegun = false;
-    if (task.state === 'delayed' && !task.hasBegun) task.position = ++this.#positions;
+    if (task.state === 'delayed' && !task.hasBegun)
+      Object.assign(task, { position: ++this.#positions, mayOvertake: [] });
     Object.assign(task, { state: dueAt > this.now || task.heldBy !== null ? 'delayed' : 'ready', until: dueAt });
   }
 }
