@@ -40,6 +40,27 @@ test('a lease call asks no further server once its worker has left', () =>
     expect(running.filter((server) => server.queue.status().delivered > 0)).toHaveLength(1);
   }));
 
+test.each([
+  [{ ordered: true }, 0],
+  [{ maxInFlight: 1 }, 0],
+  [{ minIntervalMs: 1_500 }, 500],
+  [{ rate: { tasks: 1, perMs: 1_500, burst: 1 } }, 500],
+  [{ maxInFlight: 1, cooldownMs: 500 }, 500],
+])('a waiting worker gets its task from each owner as soon as %j allows it', (settings, heldBackMs) =>
+  inCluster(CLUSTER, async ({ queue, loop }) => {
+    await queue.configure('p/*', settings);
+    for (const topic of await topicsOf(queue)) {
+      await fill(queue, [topic], 2);
+      const first = await queue.lease({ topics: [topic] });
+      const second = queue.lease({ topics: [topic], waitMs: 20_000 });
+      await loop.sleep(1_000);
+      await ackAll(queue, first);
+      expect(await loop.within(heldBackMs + 100, second)).toBe(true);
+      expect(await second).toHaveLength(1);
+    }
+  }),
+);
+
 describe.each([1, 2])('while server %d fails over', (victim) => {
   /** Runs `check` right after the kill. Each server had a topic with ten dead letters. */
   const afterKill = (

@@ -1,4 +1,4 @@
-/** Rules for delays, attempt numbers, `drained`, and the counts of a topic. */
+/** Rules for delays, times to live, attempt numbers, `drained`, and the counts of a topic. */
 import type { TaskState } from '../../../src/api/queue.ts';
 import type { Call } from '../history.ts';
 import {
@@ -56,6 +56,19 @@ export function neverEarly(facts: Facts): readonly string[] {
     }
   }
   return violations;
+}
+
+/** No task is leased after its time to live. Skips tasks that may have been replaced, which sets a new time. */
+export function neverExpired(facts: Facts): readonly string[] {
+  return [...facts.tasks.values()].flatMap((task) => {
+    const ttlMs = task.attempts.find(({ outcome }) => outcome === 'accepted')?.sent.input.ttlMs;
+    if (ttlMs === undefined || wasReplaced(facts, task)) return [];
+    return task.deliveries.flatMap(({ call, claimedAt, task: { enqueuedAt } }) => {
+      const lateMs = claimedAt - enqueuedAt - ttlMs;
+      // Allow a millisecond, because the API rounds times.
+      return lateMs > 1 ? [`expired: ${name(call)} got ${task.id} ${lateMs} ms after its time to live`] : [];
+    });
+  });
 }
 
 const mayBeRedriven = (facts: Facts, task: TaskFacts): boolean =>

@@ -512,6 +512,14 @@ describe('Q7 and Q8: order', () => {
   });
 });
 
+test.each([
+  [90, []],
+  [110, ['expired']],
+])('a lease %i ms after an enqueue with a time to live of 100 ms', (at, broken) => {
+  const story = new HistoryBuilder().put(0, 1, { ttlMs: 100 }).lease(at, [{ index: 1 }]);
+  expect(story.broken()).toEqual(broken);
+});
+
 describe('Q9: limits', () => {
   const limited = (patch: Partial<TopicSettings>): HistoryBuilder => {
     const story = enqueued().put(0, 2);

@@ -4,7 +4,7 @@
  */
 
 import type { History } from '../history.ts';
-import { attemptsCount, drainedIsDrained, finalCounts, neverEarly } from './accounting.ts';
+import { attemptsCount, drainedIsDrained, finalCounts, neverEarly, neverExpired } from './accounting.ts';
 import { cursorsGrow } from './cursors.ts';
 import { oneTaskPerMessageId } from './dedup.ts';
 import { Facts, name } from './facts.ts';
@@ -33,6 +33,7 @@ const RULES: readonly ((facts: Facts) => readonly string[])[] = [
   limitsEnd,
   runsAreLimited,
   neverEarly,
+  neverExpired,
   attemptsCount,
   drainedIsDrained,
   finalCounts,

@@ -509,6 +509,20 @@ export const KEYSPACE_MUTANTS: readonly Mutant[] = [
     BY_ACROSS_OWNERS,
   ),
   onKeyspace(
+    'limited-never-wakes',
+    'an ordered topic, or one with `maxInFlight`, wakes no waiting call',
+    'if (this.waiters.size > 0) this.waiters.offer(',
+    'if (this.waiters.size > 0 && !topic.settings.ordered && topic.settings.maxInFlight === null) this.waiters.offer(',
+    BY_ACROSS_OWNERS,
+  ),
+  onKeyspace(
+    'limit-ends-late',
+    'the timer of a limit fires a second late',
+    'this.timers.limits.set(topic.name, nextAt);',
+    'this.timers.limits.set(topic.name, nextAt + 1_000);',
+    BY_ACROSS_OWNERS,
+  ),
+  onKeyspace(
     'wait-misses-hand-over',
     'a wait for a task or a drain stays at the former owner after a hand-over',
     'this.#events.interrupt();',

@@ -130,6 +130,12 @@ export const MUTANTS: readonly Mutant[] = [
     { profile: 'crashes', seeds: 600 },
   ),
   one(
+    'expired-is-leased',
+    'a task is leased after its time to live, if its timer is late',
+    'row.era < era || (row.expiresAt !== null && row.expiresAt <= now);',
+    'row.era < era;',
+  ),
+  one(
     'prefix-limits-ignored',
     'a topic does not inherit `maxInFlight` from its prefix',
     'this.#merged = { ...inherited, ...this.own };',
