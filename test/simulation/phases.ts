@@ -28,6 +28,8 @@ const DRAIN_SETTLED_MS = 1_000;
 const DRAIN_LEASE_MS = 10_000;
 /** Once all servers are ready, a schedule catches up within this time. It allows for a 6 s time-out and two back-offs. */
 const CAUGHT_UP_MS = 15_000;
+/** Replaces `CAUGHT_UP_MS` if a connection may have been dropped silently. A forwarded enqueue then times out after 30 s. */
+const CAUGHT_UP_AFTER_CUT_MS = 35_000;
 /** The maximum latency of a message when no faults occur. */
 const MAX_LATENCY_MS = 50;
 /** The mean extra run time if a `Squatter` holds a task. It lets the leases of other workers expire meanwhile. */
@@ -286,8 +288,9 @@ export class Phases {
 
   /** Checks that the schedule makes up for its missed firings in time, and then deletes all schedules. */
   async #checkSchedules(keeper: ScheduleKeeper): Promise<void> {
-    const { loop } = this.#world;
-    if (!(await loop.within(this.#withClockError(CAUGHT_UP_MS), keeper.untilCaughtUp())))
+    const { loop, scenario } = this.#world;
+    const ms = scenario.keyspaceFaults.includes('link') ? CAUGHT_UP_AFTER_CUT_MS : CAUGHT_UP_MS;
+    if (!(await loop.within(this.#withClockError(ms), keeper.untilCaughtUp())))
       this.violations.push('liveness: the schedule has not caught up');
     if (!(await loop.within(CALL_TIMEOUT_MS, keeper.delete())))
       this.violations.push('liveness: the schedule could not be deleted');
