@@ -4,17 +4,24 @@
  * The `toString()` of a function would need no such step. But a user's bundler rewrites functions to call its helpers,
  * such as esbuild's `__name`, and the thread lacks those.
  */
-import { readFileSync, writeFileSync } from 'node:fs';
-import { transformSync } from 'esbuild';
+import { writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { buildSync } from 'esbuild';
 
-const SOURCE = new URL('../src/client/standby-thread.ts', import.meta.url);
 export const TARGET = new URL('../src/client/standby-program.ts', import.meta.url);
 
 export function generate(): string {
-  const { code } = transformSync(readFileSync(SOURCE, 'utf8'), { loader: 'ts', format: 'cjs', target: 'node20' });
+  const { outputFiles } = buildSync({
+    absWorkingDir: join(import.meta.dirname, '../src/client'),
+    entryPoints: ['standby-thread.ts'],
+    bundle: true,
+    platform: 'node',
+    target: 'node20',
+    write: false,
+  });
   return [
     '// Generated from standby-thread.ts by `npm run generate:standby`. Do not edit.',
-    `export const PROGRAM: string = \`\n'use strict';\n${code.replace(/[\\`$]/g, '\\$&')}\`;\n`,
+    `export const PROGRAM: string = \`\n${outputFiles[0]!.text.replace(/[\\`$]/g, '\\$&')}\`;\n`,
   ].join('\n');
 }
 

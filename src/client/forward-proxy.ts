@@ -106,7 +106,8 @@ export class TunnelAgent extends https.Agent {
   }
 
   override createConnection(options: https.RequestOptions, done: (error: Error | null, socket?: Duplex) => void) {
-    const request = (this.#proxy.protocol === 'https:' ? https : http).request(this.tunnel);
+    const { lookup } = this.options;
+    const request = (this.#proxy.protocol === 'https:' ? https : http).request({ ...this.tunnel, lookup });
     const timer = setTimeout(() => request.destroy(new Error(`no tunnel within ${TUNNEL_MS} ms`)), TUNNEL_MS);
     this.#opening.add(request);
     request.once('close', () => {

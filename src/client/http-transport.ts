@@ -1,3 +1,4 @@
+import type { LookupAddress } from 'node:dns';
 import http from 'node:http';
 import https from 'node:https';
 import { isIP } from 'node:net';
@@ -7,6 +8,7 @@ import { invalid } from '../core/errors.ts';
 import { currentTls, type TlsCredentials, type TlsSource } from '../core/tls.ts';
 import { portOf } from '../core/url.ts';
 import { LONGEST_TIMER_MS } from './abort.ts';
+import { AddressCache } from './address-cache.ts';
 import { ConnectionError } from './errors.ts';
 import { isLoopback, loginOf, proxyAuthorization, proxyFor, TunnelAgent } from './forward-proxy.ts';
 
@@ -40,6 +42,8 @@ export interface PlainRoute {
   readonly request: https.RequestOptions;
   /** The request that first opens a tunnel through a proxy. */
   readonly tunnel: https.RequestOptions | null;
+  /** The last known addresses of the server, or of its proxy. */
+  readonly addresses: LookupAddress[];
 }
 
 type SecureOptions = Pick<ConnectionOptions, 'secureContext'>;
@@ -64,6 +68,7 @@ export class HttpTransport {
   readonly url: string;
   readonly #target: https.RequestOptions;
   readonly #agent: http.Agent;
+  readonly #addressCache = new AddressCache();
   readonly #request: typeof http.request;
   readonly #connected: 'connect' | 'secureConnect';
   readonly #basePath: string;
@@ -94,8 +99,9 @@ export class HttpTransport {
     const peer = relay ?? url;
     const isSecure = peer.protocol === 'https:';
     this.#basePath = relay === null ? url.pathname.replace(/\/$/, '') : this.url;
+    const pool = { ...POOL, lookup: this.#addressCache.lookup };
     this.#agent =
-      isTls && proxy !== null ? new TunnelAgent(proxy, url, POOL) : new (isSecure ? https : http).Agent(POOL);
+      isTls && proxy !== null ? new TunnelAgent(proxy, url, pool) : new (isSecure ? https : http).Agent(pool);
     this.#headers = {
       ...(key !== null && { authorization: `Bearer ${key}` }),
       ...(relay !== null && { host: url.host, ...proxyAuthorization(relay) }),
@@ -247,6 +253,7 @@ export class HttpTransport {
         headers,
       },
       tunnel: agent instanceof TunnelAgent ? agent.tunnel : null,
+      addresses: this.#addressCache.addresses,
     };
   }
 

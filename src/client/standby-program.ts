@@ -1,19 +1,74 @@
 // Generated from standby-thread.ts by `npm run generate:standby`. Do not edit.
 export const PROGRAM: string = `
-'use strict';
+"use strict";
+var __create = Object.create;
+var __defProp = Object.defineProperty;
+var __getOwnPropDesc = Object.getOwnPropertyDescriptor;
+var __getOwnPropNames = Object.getOwnPropertyNames;
+var __getProtoOf = Object.getPrototypeOf;
+var __hasOwnProp = Object.prototype.hasOwnProperty;
+var __copyProps = (to, from, except, desc) => {
+  if (from && typeof from === "object" || typeof from === "function") {
+    for (let key of __getOwnPropNames(from))
+      if (!__hasOwnProp.call(to, key) && key !== except)
+        __defProp(to, key, { get: () => from[key], enumerable: !(desc = __getOwnPropDesc(from, key)) || desc.enumerable });
+  }
+  return to;
+};
+var __toESM = (mod, isNodeMode, target) => (target = mod != null ? __create(__getProtoOf(mod)) : {}, __copyProps(
+  // If the importer is in node compatibility mode or this is not an ESM
+  // file that has been converted to a CommonJS file using a Babel-
+  // compatible transform (i.e. "__esModule" has not been set), then set
+  // "default" to the CommonJS "module.exports" for node compatibility.
+  isNodeMode || !mod || !mod.__esModule ? __defProp(target, "default", { value: mod, enumerable: true }) : target,
+  mod
+));
+
+// standby-thread.ts
 var import_node_http = require("node:http");
 var import_node_https = require("node:https");
 var import_node_tls = require("node:tls");
 var import_node_worker_threads = require("node:worker_threads");
-const LINGER_MS = 25;
-const LONGEST_PERIOD_MS = 3e3;
-const CALL_MS = 1e4;
-const open = (options, signal) => (options.protocol === "https:" ? import_node_https.request : import_node_http.request)({ ...options, signal }).on("error", () => {
-});
-function send({ request, tunnel }, body, signal) {
-  const post = (more) => open({ ...request, ...more }, signal).on("response", (answer) => answer.resume()).end(body);
+
+// address-cache.ts
+var import_node_dns = __toESM(require("node:dns"), 1);
+var LOOKUP_MS = 250;
+var AddressCache = class {
+  /** The answer of the latest successful lookup. Empty before the first. */
+  addresses = [];
+  /** The lookup in flight. All connections share it, so that lookups do not pile up in the pool. */
+  #pending = null;
+  /** The \`lookup\` option for connections to the host. */
+  lookup = (host, options, callback) => {
+    let timer;
+    this.#pending ??= this.#resolve(host, options).finally(() => this.#pending = null);
+    const previous = new Promise((resolve) => {
+      if (this.addresses.length > 0) timer = setTimeout(resolve, LOOKUP_MS, this.addresses);
+    });
+    Promise.race([this.#pending, previous]).finally(() => clearTimeout(timer)).then(
+      (all) => options.all ? callback(null, all) : callback(null, all[0].address, all[0].family),
+      (error) => callback(error, [])
+    );
+  };
+  async #resolve(host, options) {
+    this.addresses = await new Promise(
+      (resolve, reject) => import_node_dns.default.lookup(host, { ...options, all: true }, (error, all) => error ? reject(error) : resolve(all))
+    );
+    return this.addresses;
+  }
+};
+
+// standby-thread.ts
+var LINGER_MS = 25;
+var LONGEST_PERIOD_MS = 3e3;
+var CALL_MS = 1e4;
+function send({ request, tunnel }, { lookup }, body) {
+  const signal = AbortSignal.timeout(CALL_MS);
+  const open = (options) => (options.protocol === "https:" ? import_node_https.request : import_node_http.request)({ ...options, lookup, signal }).on("error", () => {
+  });
+  const post = (more) => open({ ...request, ...more }).on("response", (answer) => answer.resume()).end(body);
   if (tunnel === null) return void post({ agent: false });
-  open(tunnel, signal).end().on("connect", ({ statusCode }, socket) => {
+  open(tunnel).end().on("connect", ({ statusCode }, socket) => {
     if (statusCode !== 200) return void socket.destroy();
     const { path: _, ...tls } = request;
     post({ defaultPort: 443, createConnection: () => (0, import_node_tls.connect)({ ...tls, socket }) });
@@ -22,6 +77,7 @@ function send({ request, tunnel }, body, signal) {
 function serve({ port, leaseMs, callBytes }) {
   const periodMs = Math.min(leaseMs / 10, LONGEST_PERIOD_MS);
   const covers = /* @__PURE__ */ new Map();
+  const addressCache = new AddressCache();
   let route;
   let timer;
   let ticksAt = Number.POSITIVE_INFINITY;
@@ -39,7 +95,7 @@ function serve({ port, leaseMs, callBytes }) {
     let bytes = 0;
     let nextAt = now + periodMs;
     const flush = () => {
-      if (bytes > 0) send(route, JSON.stringify(call), AbortSignal.timeout(CALL_MS));
+      if (bytes > 0) send(route, addressCache, JSON.stringify(call));
       call = {};
       bytes = 0;
     };
@@ -62,6 +118,7 @@ function serve({ port, leaseMs, callBytes }) {
   }
   function apply({ changes, route: latest }) {
     route = latest ?? route;
+    if (latest !== null) addressCache.addresses = latest.addresses;
     for (let at = 0; at < changes.length; at += 4) {
       const [leaseId, from, until, body] = changes.slice(at, at + 4);
       if (from === null) covers.delete(leaseId);

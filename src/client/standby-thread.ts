@@ -2,13 +2,14 @@
  * The program of the standby thread (`standby.ts`). The thread ignores answers and errors. It repeats its calls anyway,
  * and `LeaseExtender` checks each lease once the event loop is free.
  *
- * The client runs a copy of this file from a string, because a bundler would miss a separate file. So import only types
- * and Node's own modules, and run `npm run generate:standby` after a change.
+ * The client runs a copy of this file from a string, because a bundler would miss a separate file. So import little,
+ * and run `npm run generate:standby` after a change of this file or its imports.
  */
 import { request as httpRequest } from 'node:http';
 import { request as httpsRequest, type RequestOptions } from 'node:https';
 import { type ConnectionOptions, connect } from 'node:tls';
 import { parentPort, receiveMessageOnPort } from 'node:worker_threads';
+import { AddressCache } from './address-cache.ts';
 import type { PlainRoute } from './http-transport.ts';
 import type { Join, Update } from './standby.ts';
 
@@ -22,16 +23,16 @@ type Call = Record<string, unknown[]>;
 /** Four entries of `Update.changes`. A `from` of null deletes the cover. */
 type Change = [leaseId: string, from: number | null, until: number, body: string | null];
 
-const open = (options: RequestOptions, signal: AbortSignal) =>
-  (options.protocol === 'https:' ? httpsRequest : httpRequest)({ ...options, signal }).on('error', () => {});
-
-function send({ request, tunnel }: PlainRoute, body: string, signal: AbortSignal): void {
+function send({ request, tunnel }: PlainRoute, { lookup }: AddressCache, body: string): void {
+  const signal = AbortSignal.timeout(CALL_MS);
+  const open = (options: RequestOptions) =>
+    (options.protocol === 'https:' ? httpsRequest : httpRequest)({ ...options, lookup, signal }).on('error', () => {});
   const post = (more: RequestOptions) =>
-    open({ ...request, ...more }, signal)
+    open({ ...request, ...more })
       .on('response', (answer) => answer.resume())
       .end(body);
   if (tunnel === null) return void post({ agent: false });
-  open(tunnel, signal)
+  open(tunnel)
     .end()
     .on('connect', ({ statusCode }, socket) => {
       if (statusCode !== 200) return void socket.destroy();
@@ -44,6 +45,7 @@ function send({ request, tunnel }: PlainRoute, body: string, signal: AbortSignal
 function serve({ port, leaseMs, callBytes }: Join): void {
   const periodMs = Math.min(leaseMs / 10, LONGEST_PERIOD_MS);
   const covers = new Map<string, { from: number; readonly until: number; readonly body: string | null }>();
+  const addressCache = new AddressCache();
   let route: PlainRoute;
   let timer: NodeJS.Timeout | undefined;
   let ticksAt = Number.POSITIVE_INFINITY;
@@ -64,7 +66,7 @@ function serve({ port, leaseMs, callBytes }: Join): void {
     let bytes = 0;
     let nextAt = now + periodMs;
     const flush = (): void => {
-      if (bytes > 0) send(route, JSON.stringify(call), AbortSignal.timeout(CALL_MS));
+      if (bytes > 0) send(route, addressCache, JSON.stringify(call));
       call = {};
       bytes = 0;
     };
@@ -88,6 +90,7 @@ function serve({ port, leaseMs, callBytes }: Join): void {
 
   function apply({ changes, route: latest }: Update): void {
     route = latest ?? route;
+    if (latest !== null) addressCache.addresses = latest.addresses;
     for (let at = 0; at < changes.length; at += 4) {
       const [leaseId, from, until, body] = changes.slice(at, at + 4) as Change;
       if (from === null) covers.delete(leaseId);

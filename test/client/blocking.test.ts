@@ -1,5 +1,5 @@
 /** Handlers that await and then block the event loop. The worker is a process of its own, so the server goes on. */
-import { spawn } from 'node:child_process';
+import { execFileSync, spawn } from 'node:child_process';
 import { writeFile } from 'node:fs/promises';
 import http from 'node:http';
 import net from 'node:net';
@@ -51,6 +51,18 @@ new Client(url).subscriber('t', { leaseMs }).run(({ payload }) => {
   Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, payload);
 }, { concurrency: 3 });`;
 
+/** The handler occupies the only thread of libuv's pool until the FIFO is opened. It may also block the loop. */
+const POOL_WORKER = `
+import { readFileSync } from 'node:fs';
+import { open } from 'node:fs/promises';
+${IMPORT_CLIENT}
+const { url, leaseMs, fifo } = JSON.parse(process.argv[1]);
+new Client(url).subscriber('t', { leaseMs }).run(async ({ payload }) => {
+  const opened = open(fifo);
+  if (payload === 'blocks') readFileSync(0);
+  await opened;
+});`;
+
 const block = (ms: number) => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ms);
 
 function startWorker(options: object, env: Record<string, string> = {}, program = WORKER) {
@@ -69,6 +81,13 @@ async function startTunnel(port: number): Promise<string> {
   return (await listen(proxy)).host;
 }
 
+/** Waits until a new lease has run out. */
+async function outlastLease(queue: Queue, leaseMs: number): Promise<void> {
+  await queue.enqueue('later', { payload: 1, maxAttempts: 1 });
+  await queue.lease({ topics: ['later'], leaseMs });
+  await queue.drained('later');
+}
+
 async function finalStates(queue: Queue): Promise<readonly string[]> {
   await queue.drained('t');
   return (await queue.tasks('t', {})).tasks.map(({ state }) => state);
@@ -84,14 +103,38 @@ it('a blocked worker keeps its leases, also with TLS through a proxy', async () 
     await queue.enqueue('t', tasksOf(3, { maxAttempts: 1 }));
     const worker = startWorker({ url, tls: { ca: authority.ca }, leaseMs }, env);
     await eventually(() => queue.status().delivered === 3);
-    // The block lasts until a later lease has run out.
-    await queue.enqueue('later', { payload: 1, maxAttempts: 1 });
-    await queue.lease({ topics: ['later'], leaseMs });
-    await queue.drained('later');
+    await outlastLease(queue, leaseMs);
     worker.stdin.end();
     expect(await finalStates(queue)).toEqual(Array(3).fill('done'));
   };
   await Promise.all([run(plain.queue, plain.url), run(secure.queue, 'https://192.0.2.1')]);
+});
+
+it('a worker keeps its leases while its handlers fill the thread pool, which resolves host names', async () => {
+  const leaseMs = 2_000;
+  const run = async (payload: string) => {
+    const { queue, port } = await serverForTest();
+    const fifo = join(tempDir(), 'fifo');
+    execFileSync('mkfifo', [fifo]);
+    // Each call needs a new connection, and so a lookup.
+    const proxy = http.createServer((request, response) => {
+      const { method, url: path, headers } = request;
+      const forwarded = http.request({ host: '127.0.0.1', port, method, path, headers }, (answer) =>
+        answer.pipe(response.writeHead(answer.statusCode!, { ...answer.headers, connection: 'close' })),
+      );
+      request.pipe(forwarded.on('error', () => response.destroy()));
+    });
+    const url = (await listen(proxy)).url.replace('127.0.0.1', 'localhost');
+    await queue.enqueue('t', { payload, maxAttempts: 1 });
+    const worker = startWorker({ url, leaseMs, fifo }, { UV_THREADPOOL_SIZE: '1' }, POOL_WORKER);
+    await eventually(() => queue.status().delivered === 1);
+    await outlastLease(queue, 2 * leaseMs);
+    worker.stdin.end();
+    await writeFile(fifo, '');
+    expect(await finalStates(queue)).toEqual(['done']);
+    expect(queue.status().delivered).toBe(2);
+  };
+  await Promise.all(['awaits', 'blocks'].map(run));
 });
 
 it('the standby thread survives a bundler that renames functions, and adds helpers', async () => {
