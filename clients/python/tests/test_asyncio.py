@@ -757,19 +757,36 @@ def test_the_time_to_rebuild_a_batch_does_not_send_it_back(server: Server, topic
 
 def test_a_batch_handler_may_return_asyncio_tasks(server: Server, topic: str) -> None:
     async def invert(task: AsyncTask) -> object:
-        await asyncio.sleep(0)
+        await (asyncio.Event().wait() if task.payload is None else asyncio.sleep(0))
         return 1 / task.payload
 
     async def body(client: AsyncClient) -> None:
         async def handle(tasks: Sequence[AsyncTask]) -> list[object]:
             return [asyncio.create_task(invert(task)) for task in tasks]
 
-        good, bad = [await client.publisher().publish(topic, number, max_attempts=1) for number in (2, 0)]
-        worker = asyncio.create_task(client.subscriber(topic).run_batch(handle, size=2))
+        endless, good, bad = [await client.publisher().publish(topic, one, max_attempts=1) for one in (None, 2, 0)]
+        worker = asyncio.create_task(client.subscriber(topic).run_batch(handle, size=3))
         assert await good.result(PATIENCE) == 0.5
         with pytest.raises(TaskFailedError, match="ZeroDivisionError"):
             await bad.result(PATIENCE)
+        await client.cancel(topic, endless.id)
         await client.drain()
         await worker
 
     run(server, body)
+
+
+def test_a_time_limit_around_next_task_ends_no_lease_call(client: Client, proxy: Proxy, topic: str) -> None:
+    """A reverse proxy would take that for an abort, and drop the tasks that are on their way."""
+
+    async def main() -> None:
+        async with AsyncClient(proxy.url) as worker:
+            subscriber = worker.subscriber(topic)
+            for _ in range(3):
+                with pytest.raises(asyncio.TimeoutError):
+                    await asyncio.wait_for(subscriber.next_task(), 0.05)
+            client.publisher().publish(topic, 1)
+            await (await subscriber.next_task()).success()
+            assert proxy.half_closes == 0
+
+    asyncio.run(main())

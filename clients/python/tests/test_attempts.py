@@ -292,6 +292,36 @@ def test_a_batch_that_is_not_full_ends_no_lease_call(client: Client, proxy: Prox
         assert proxy.half_closes == 0
 
 
+def test_a_time_out_of_next_task_ends_no_lease_call(client: Client, proxy: Proxy, topic: str) -> None:
+    with Client(proxy.url) as worker:
+        subscriber = worker.subscriber(topic)
+        for _ in range(3):
+            with pytest.raises(TimeoutError):
+                subscriber.next_task(timeout=0.05)
+        client.publisher().publish(topic, 1)
+        subscriber.next_task(PATIENCE).success()
+        assert proxy.half_closes == 0
+
+
+def test_a_future_of_a_batch_settles_its_task_as_soon_as_it_ends(client: Client, topic: str) -> None:
+    may_end = threading.Event()
+
+    def invert(task: Task) -> object:
+        return may_end.wait(PATIENCE) if task.payload is None else 1 / task.payload
+
+    def handle(tasks: Sequence[Task]) -> list[object]:
+        return ["plain" if task.payload == 1 else executor.submit(invert, task) for task in tasks]
+
+    slow, plain, good, bad = [client.publisher().publish(topic, number, max_attempts=1) for number in (None, 1, 2, 0)]
+    subscriber = client.subscriber(topic)
+    with ThreadPoolExecutor(4) as executor, in_background(client, lambda: subscriber.run_batch(handle, size=4)):
+        assert (plain.result(PATIENCE), good.result(PATIENCE)) == ("plain", 0.5)
+        with pytest.raises(TaskFailedError, match="ZeroDivisionError"):
+            bad.result(PATIENCE)
+        may_end.set()
+        assert slow.result(PATIENCE) is True
+
+
 def test_a_batch_handler_that_returns_an_unusable_value_does_not_run_again(client: Client, topic: str) -> None:
     published = client.publisher().publish(topic, 1)
     with (

@@ -523,7 +523,7 @@ except KeyboardInterrupt:
 
 
 @pytest.mark.parametrize(
-    "future", ["answer_to_come()", "client._result('a', '1', None)", "client.subscriber('a')._take()"]
+    "future", ["answer_to_come()", "client._result('a', '1', None)", "client.subscriber('a')._take(None)"]
 )
 def test_an_interrupt_does_not_leave_the_lock_of_an_answer_taken(future: str) -> None:
     text = f"""

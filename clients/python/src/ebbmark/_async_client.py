@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import inspect
+import math
 import threading
 import time
 from collections import deque
@@ -34,6 +35,7 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 _Returned: TypeAlias = Awaitable[T] | T
+_Outcome: TypeAlias = T | BaseException | asyncio.Future[T] | None
 
 _HOLD_SECONDS = 0.005
 """How long `publish_many` runs before it yields to the event loop. With a fast server, it would never yield."""
@@ -173,8 +175,11 @@ class AsyncPublisher:
 class AsyncSubscriber(base.BaseSubscriber[Payload, Result]):
     async def next_task(self) -> AsyncTask[Payload]:
         """See `Subscriber.next_task`. For a time limit, use `asyncio.wait_for`: no task is lost."""
+        return await self._next_task(None)
+
+    async def _next_task(self, timeout: float | None) -> AsyncTask[Payload]:
         while True:
-            taker = self._take(must_claim=True)
+            taker = self._take(timeout, must_claim=True)
             try:
                 lease = await awaited(taker)
             except asyncio.CancelledError:
@@ -187,7 +192,7 @@ class AsyncSubscriber(base.BaseSubscriber[Payload, Result]):
         """See `Subscriber.__iter__`."""
         try:
             while True:
-                yield await self.next_task()
+                yield await self._next_task(math.inf)
         except (ClientDrainingError, ClientClosedError):
             return
         finally:
@@ -208,7 +213,7 @@ class AsyncSubscriber(base.BaseSubscriber[Payload, Result]):
 
     async def run_batch(
         self,
-        handler: Callable[[Sequence[AsyncTask[Payload]]], _Returned[Sequence[Result | BaseException | None] | None]],
+        handler: Callable[[Sequence[AsyncTask[Payload]]], _Returned[Sequence[_Outcome[Result]] | None]],
         *,
         size: int = 100,
         wait: Duration = 0,

@@ -7,12 +7,13 @@ import contextlib
 import weakref
 from collections.abc import Awaitable, Callable, Sequence
 from concurrent.futures import Future
+from functools import partial
 from typing import Any, TypeAlias
 
 from ._engine import awaited
 from ._errors import ClientClosedError, ClientDrainingError
 from ._executor_jobs import record_jobs, until_finished, watch_executors
-from ._outcomes import fail_unreadable, outcomes_of, settle_all
+from ._outcomes import fail_unreadable, outcomes_of, settle_all, settle_early
 from ._subtasks import on_subtask_exit, watch_subtasks
 from ._task import AsyncTask
 from ._worker import GRACE_SECONDS, TICK_SECONDS, Slot, Worker, is_abandoned
@@ -75,13 +76,23 @@ def _call_soon(loop: asyncio.AbstractEventLoop, callback: Callable[[], None]) ->
         loop.call_soon_threadsafe(callback)
 
 
-async def _resolved(outcomes: Sequence[object]) -> Sequence[object]:
-    """Waits for the outcomes that are asyncio tasks or futures, and replaces each with its result or its error."""
+async def _resolved(outcomes: Sequence[object], settle: Callable[[list[object], int], None]) -> Sequence[object]:
+    """Waits for the outcomes that are asyncio tasks or futures. Meanwhile, calls `settle` for each that is known."""
     futures: dict[int, asyncio.Future[object]] = {at: one for at, one in enumerate(outcomes) if asyncio.isfuture(one)}
     if not futures:
         return outcomes
-    ended = dict(zip(futures, await asyncio.gather(*futures.values(), return_exceptions=True), strict=True))
-    return [ended.get(at, one) for at, one in enumerate(outcomes)]
+    left = list(outcomes)
+
+    def settle_done(at: int, _: object) -> None:
+        settle(left, at)
+
+    for at in range(len(left)):
+        if at in futures and not futures[at].done():
+            futures[at].add_done_callback(partial(settle_done, at))
+        else:
+            settle(left, at)
+    await asyncio.gather(*futures.values(), return_exceptions=True)
+    return left
 
 
 async def _run_once(worker: Worker, slot: Slot, handler: BatchHandler, cancels: _Cancels) -> None:
@@ -116,7 +127,7 @@ async def _run_once(worker: Worker, slot: Slot, handler: BatchHandler, cancels: 
         on_subtask_exit(fail)
         record_jobs(slot.jobs)
         try:
-            outcomes = await _resolved(outcomes_of(await handler(tuple(tasks)), len(tasks)))
+            outcomes = await _resolved(outcomes_of(await handler(tuple(tasks)), len(tasks)), settle_one)
         except (KeyboardInterrupt, GeneratorExit):
             raise
         except BaseException as error:
@@ -129,6 +140,10 @@ async def _run_once(worker: Worker, slot: Slot, handler: BatchHandler, cancels: 
             worker.leave_handler(slot)
             answers.extend(settle_all(tasks, outcomes))
         return None
+
+    def settle_one(outcomes: list[object], at: int) -> None:
+        if not ended.cancelled():
+            answers.extend(settle_early(tasks, outcomes, at))
 
     def has_abandoned_jobs() -> bool:
         return bool(slot.jobs) and is_abandoned(tasks)

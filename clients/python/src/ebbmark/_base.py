@@ -271,9 +271,10 @@ class BaseSubscriber(Generic[Payload, Result]):
                     self._leasing = Leasing(core, self._options)
         return self._leasing
 
-    def _take(self, must_claim: bool = False) -> Future[Lease]:
+    def _take(self, timeout: float | None, must_claim: bool = False) -> Future[Lease]:
         """Requests one task, and returns the future that receives its lease (a taker).
 
+        timeout: see `Leasing.take`.
         must_claim: the caller will call `Lease.claim` before it starts the task. Until then, the engine can release the
             task, in case the caller's event loop stays blocked. See `LeaseExtender.offer`.
         """
@@ -286,14 +287,14 @@ class BaseSubscriber(Generic[Payload, Result]):
 
         if must_claim:
             taker.add_done_callback(offer)
-        leasing.core.engine.submit(leasing.take, taker)
+        leasing.core.engine.submit(leasing.take, taker, timeout)
         return taker
 
     def _leave(self, taker: Future[Lease]) -> None:
         """Cancels a request of `_take`. If its task has already arrived, releases the task."""
         leasing = self._use()
         if taker.cancel():
-            leasing.core.engine.submit(leasing.leave)
+            leasing.core.engine.submit(leasing.forget_cancelled)
         elif taker.exception() is None:
             leasing.core.engine.submit(leasing.release, taker.result())
 

@@ -3,16 +3,17 @@
 from __future__ import annotations
 
 import concurrent.futures
+import math
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import nullcontext
-from typing import TYPE_CHECKING, Any, Generic, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, TypeAlias, TypeVar
 
 from . import _base as base
 from ._call import Call
 from ._convert import from_json
 from ._engine import check_wait, wait_for, wait_or_cancel
 from ._errors import ClientClosedError, ClientDrainingError, QueueError
-from ._json import Duration
+from ._json import Duration, in_seconds
 from ._operations import Operations
 from ._publishing import BulkPublish, NewTask, PublishOptions, PublishSummary, publish
 from ._task import Task
@@ -27,6 +28,7 @@ if TYPE_CHECKING:
     from typing_extensions import Self, Unpack
 
 T = TypeVar("T")
+_Outcome: TypeAlias = T | BaseException | concurrent.futures.Future[T] | None
 
 
 class Client(base.BaseClient, Operations):
@@ -173,7 +175,7 @@ class Subscriber(base.BaseSubscriber[Payload, Result]):
         Raises TimeoutError after `timeout` seconds, and ClientDrainingError once no more will come.
         The time includes the call to the server, so `timeout=0` does not poll: give it a second or more.
         """
-        taker = self._take()
+        taker = self._take(math.inf if timeout is None else in_seconds(timeout))
         try:
             lease = wait_for(taker, timeout)
         except BaseException as error:
@@ -204,7 +206,7 @@ class Subscriber(base.BaseSubscriber[Payload, Result]):
 
     def run_batch(
         self,
-        handler: Callable[[Sequence[Task[Payload]]], Sequence[Result | BaseException | None] | None],
+        handler: Callable[[Sequence[Task[Payload]]], Sequence[_Outcome[Result]] | None],
         *,
         size: int = 100,
         wait: Duration = 0,
@@ -214,6 +216,7 @@ class Subscriber(base.BaseSubscriber[Payload, Result]):
 
         The handler returns None if all are done, or a list with a result or an exception for each task. If it raises,
         all tasks fail that it has not settled itself. Any other return value turns those tasks into dead letters.
+        A future in the list settles its task as soon as it ends.
         A payload that does not fit the class of its `Topic` fails only its own task.
 
         wait: how many seconds a batch waits to fill up after its first task; at most a tenth of a task's `max_run`.

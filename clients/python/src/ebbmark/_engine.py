@@ -22,12 +22,12 @@ import weakref
 from collections import deque
 from collections.abc import Callable, Coroutine
 from contextlib import ExitStack
-from datetime import timedelta
 from operator import attrgetter
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from ._errors import ClientClosedError, EbbmarkError
 from ._greenlets import isolate_running_loop
+from ._json import Duration, in_seconds
 from ._log import LogQueue, log
 
 if TYPE_CHECKING:
@@ -232,15 +232,14 @@ async def awaited(future: concurrent.futures.Future[T]) -> T:
         raise error.with_traceback(None) from None
 
 
-def wait_for(future: concurrent.futures.Future[T], timeout: float | timedelta | None = None) -> T:
+def wait_for(future: concurrent.futures.Future[T], timeout: Duration | None = None) -> T:
     """Blocks until the future is done, and returns its result. Signal handlers run while this waits.
 
     Raises concurrent.futures.TimeoutError if the future is not done after so many seconds.
     """
     if timeout is None:
         check_wait()
-    seconds = timeout.total_seconds() if isinstance(timeout, timedelta) else timeout
-    deadline = None if seconds is None else time.monotonic() + seconds
+    deadline = None if timeout is None else time.monotonic() + in_seconds(timeout)
     while True:
         left = None if deadline is None else deadline - time.monotonic()
         try:

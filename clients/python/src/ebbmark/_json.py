@@ -66,6 +66,11 @@ def milliseconds(value: object, path: str) -> int | None:
     return round(seconds(value, path) * 1000)
 
 
+def in_seconds(duration: Duration) -> float:
+    """Like `seconds`, but accepts any number, such as the negative rest of a deadline."""
+    return duration.total_seconds() if isinstance(duration, timedelta) else float(duration)
+
+
 def seconds(value: object, path: str) -> float:
     number = value.total_seconds() if isinstance(value, timedelta) else value
     if isinstance(number, (int, float)) and not isinstance(number, bool) and 0 <= number < math.inf:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import math
 import random
+import weakref
 from collections import deque
 from collections.abc import Callable, Sequence
 from concurrent.futures import Future
@@ -32,6 +33,8 @@ if TYPE_CHECKING:
     from ._topic import Topic
 
 _WAIT_SECONDS = 20.0
+_SHORT_WAIT_SECONDS = 1.0
+"""The length of a poll for a caller that may stop waiting at any moment."""
 _MOST_TOPICS = 1000
 """The most topics in one lease call."""
 _PREFETCH_SECONDS = 1.0
@@ -63,6 +66,9 @@ class Leasing(LeaseExtender):
 
     A taker is the future on which a caller waits for a task. If a task arrives after its taker was cancelled, it goes
     to the next taker, is kept as prefetched, or is released.
+
+    Only a worker that stops cuts its lease call short. That half-closes the connection, so a proxy may drop an answer
+    with tasks, and each loses an attempt. For a caller with a time-out, the long poll is made to end by itself instead.
     """
 
     def __init__(self, core: Core, options: LeaseOptions) -> None:
@@ -77,6 +83,8 @@ class Leasing(LeaseExtender):
         self._limit = LeaseLimit(MOST_TASKS, options.times.lead / 3)
         self._handed_over_at = -math.inf
         self._takers: deque[Future[Lease]] = deque()
+        self._deadlines: weakref.WeakKeyDictionary[Future[Lease], float | None] = weakref.WeakKeyDictionary()
+        """When takers with a time-out stop waiting, in loop time. None: at any moment."""
         self.batch_starts_at = math.inf
         """When a partly filled batch stops waiting for more tasks, in loop time. Infinity: no batch is filling.
 
@@ -105,8 +113,13 @@ class Leasing(LeaseExtender):
 
     # ── taking ──────────────────────────────────────────────────────────────────────────────────────────────────────
 
-    def take(self, taker: Future[Lease]) -> None:
-        """Queues a taker. It gets a lease, or an error such as ClientDrainingError once no more tasks will come."""
+    def take(self, taker: Future[Lease], timeout: float | None = math.inf) -> None:
+        """Queues a taker. It gets a lease, or an error such as ClientDrainingError once no more tasks will come.
+
+        timeout: after how many seconds the caller will cancel the taker. None: it may do so at any moment.
+        """
+        if timeout != math.inf:
+            self._deadlines[taker] = None if timeout is None else self._loop.time() + timeout
         self.core.subscribers.add(self)
         self._takers.append(taker)
         while self._ahead and self._takers:
@@ -138,7 +151,7 @@ class Leasing(LeaseExtender):
         raise ClientDrainingError
 
     def leave(self) -> None:
-        """Removes cancelled takers. If no taker remains, ends the lease call in flight."""
+        """Removes the cancelled takers of a worker that stops. If no taker remains, ends the lease call in flight."""
         self.forget_cancelled()
         if not self._takers:
             self._stop_call()
@@ -250,12 +263,20 @@ class Leasing(LeaseExtender):
             ahead = min(self._prefetch, MOST_TASKS - takers)
             self._calling = self._loop.create_task(self._call(takers + ahead, ahead, self._stop))
 
+    def _poll_seconds(self, now: float) -> float:
+        """Returns the time until a filling batch starts, or the last taker stops waiting, at most `_WAIT_SECONDS`.
+
+        A task that a longer poll leased would use up its topic's limit for nothing.
+        """
+        deadlines = (self._deadlines.get(taker, math.inf) for taker in self._takers if not taker.cancelled())
+        last = max((now + _SHORT_WAIT_SECONDS if at is None else at for at in deadlines), default=now)
+        return max(0, min(_WAIT_SECONDS, last - now, self.batch_starts_at - now))
+
     async def _call(self, most: int, ahead: int, stop: asyncio.Future[None]) -> None:
         core = self.core
         fields = self._fields + (b'"runsSuspect":true,' if self._suspects() else b"")
         asked_at = self._loop.time()
-        # Ends the long poll when the filling batch starts. Later tasks would use up their topic's limit for nothing.
-        waits = min(_WAIT_SECONDS, max(0, self.batch_starts_at - asked_at))
+        waits = self._poll_seconds(asked_at)
         error: Exception | None = None
         try:
             leases = await core.link.call(
@@ -375,7 +396,6 @@ def take_batch(leasing: Leasing, size: int, wait: float, batch: Future[list[Leas
         leasing.batch_starts_at = math.inf
         for timer in timers:
             timer.cancel()
-        # Cancels the unserved takers, but not the lease call: after a half-close, a proxy could drop its answer.
         if sum([taker.cancel() for taker in takers]):
             leasing.forget_cancelled()
         if error := takers[0].exception():

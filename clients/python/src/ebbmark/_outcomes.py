@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
 import inspect
 from collections.abc import Sequence
-from concurrent.futures import Future
+from concurrent.futures import CancelledError, Future
 from functools import partial
 from typing import Any, TypeVar, cast
 
@@ -16,6 +17,9 @@ from ._log import log
 from ._task import BaseTask
 
 T = TypeVar("T", bound=BaseTask[Any])
+
+_SETTLED = object()
+"""Takes the place of an outcome that `settle_early` has used."""
 
 
 def fail_unreadable(tasks: list[T]) -> list[T]:
@@ -65,6 +69,8 @@ def settle_all(tasks: Sequence[BaseTask[Any]], outcomes: Sequence[object]) -> li
     answers: list[Future[None]] = []
     has_aborted = any(task.signal.aborted for task in tasks)
     for task, outcome in zip(tasks, map(_outcome_of, outcomes), strict=True):
+        if outcome is _SETTLED:
+            continue
         if isinstance(outcome, BaseException) and not task.signal.aborted and id(outcome) not in logged:
             logged.add(id(outcome))
             log.warning("the handler failed on %r", task, exc_info=outcome)
@@ -76,6 +82,25 @@ def settle_all(tasks: Sequence[BaseTask[Any]], outcomes: Sequence[object]) -> li
             else:
                 _settle(task, outcome, answers[-1])
     return answers
+
+
+def settle_early(tasks: Sequence[BaseTask[Any]], outcomes: list[object], at: int) -> list[Future[None]]:
+    """Settles one task of a batch while others still run. Its outcome is a value, or a future that is done.
+
+    Changes `outcomes`, which must go to `settle_all` in the end. That call gets the cancellations and lost leases,
+    because they may stem from the abort of another task.
+    """
+    outcome = outcomes[at]
+    if isinstance(outcome, (Future, asyncio.Future)):
+        future = cast("Future[object]", outcome)
+        if future.cancelled():
+            outcomes[at] = CancelledError()
+            return []
+        outcome = outcomes[at] = future.result() if future.exception() is None else future.exception()
+    if _is_lease_lost(outcome):
+        return []
+    outcomes[at] = _SETTLED
+    return settle_all([tasks[at]], [outcome])
 
 
 def _is_lease_lost(outcome: object) -> bool:

@@ -6,11 +6,14 @@ import contextvars
 import threading
 import time
 from collections.abc import Callable, Sequence
+from concurrent.futures import Future
 from contextlib import AbstractContextManager, suppress
-from typing import Any, TypeAlias
+from functools import partial
+from queue import SimpleQueue
+from typing import Any, TypeAlias, cast
 
 from ._errors import ClientClosedError, ClientDrainingError
-from ._outcomes import fail_unreadable, outcomes_of, settle_all
+from ._outcomes import fail_unreadable, outcomes_of, settle_all, settle_early
 from ._task import Task
 from ._worker import GRACE_SECONDS, TICK_SECONDS, Slot, Worker
 
@@ -59,6 +62,26 @@ def run_in_threads(worker: Worker, new_runner: Callable[[], Runner]) -> None:
             given_back.result()
 
 
+def _resolved(tasks: Sequence[Task[Any]], outcomes: Sequence[object], answers: list[Future[None]]) -> Sequence[object]:
+    """Waits for the outcomes that are futures. Meanwhile, settles each task whose outcome is known."""
+    if not any(isinstance(outcome, Future) for outcome in outcomes):
+        return outcomes
+    left = list(outcomes)
+    known: SimpleQueue[int] = SimpleQueue()
+
+    def put(at: int, _: object) -> None:
+        known.put(at)
+
+    for at, outcome in enumerate(left):
+        if isinstance(outcome, Future):
+            cast("Future[object]", outcome).add_done_callback(partial(put, at))
+        else:
+            known.put(at)
+    for _ in left:
+        answers.extend(settle_early(tasks, left, known.get()))
+    return left
+
+
 def _run_once(worker: Worker, slot: Slot, handler: BatchHandler, context: contextvars.Context) -> None:
     taken = worker.take().result()
     worker.leasing.core.engine.catch_up()
@@ -72,14 +95,15 @@ def _run_once(worker: Worker, slot: Slot, handler: BatchHandler, context: contex
         return
     context.run(worker.enter_handler, slot)
     outcomes: Sequence[object]
+    answers: list[Future[None]] = []
     fatal: BaseException | None = None
     try:
-        outcomes = outcomes_of(context.run(handler, tuple(tasks)), len(tasks))
+        outcomes = _resolved(tasks, outcomes_of(context.run(handler, tuple(tasks)), len(tasks)), answers)
     except BaseException as error:
         outcomes = [error] * len(tasks)
         fatal = error if isinstance(error, (SystemExit, KeyboardInterrupt)) else None
     worker.leave_handler(slot)
-    for answer in settle_all(tasks, outcomes):
+    for answer in answers + settle_all(tasks, outcomes):
         answer.result()
     del outcomes  # A traceback refers to this frame. The cycle would keep the handler's variables in memory.
     if fatal is not None:
