@@ -35,6 +35,8 @@ export interface Environment {
   readonly isExtensionLate?: (leaseId: string) => boolean;
   /** Whether workers run in other processes. If so, a restarted server gives their leases a grace period. */
   readonly hasRemoteWorkers?: boolean;
+  /** Milliseconds since this process last stalled, so that workers could not extend their leases. Infinity: never. */
+  readonly msSinceStall?: () => number;
   /** Whether a tenant (an API key with prefixes) has called lately. If so, long work yields to calls more often. */
   readonly isTenantActive?: () => boolean;
   /**

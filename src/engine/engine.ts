@@ -86,6 +86,7 @@ export interface EngineOptions
       | 'yieldToEventLoop'
       | 'isExtensionLate'
       | 'hasRemoteWorkers'
+      | 'msSinceStall'
       | 'isTenantActive'
       | 'checkQueryTime'
     >,

@@ -1,6 +1,6 @@
 /**
  * The lease grace is a period in which no lease runs out. Workers cannot extend their leases during an outage of the
- * store, a restart or a failover, so they get time to do it afterwards.
+ * store, a stall of the server, a restart or a failover, so they get time to do it afterwards.
  */
 
 import { LRUCache } from 'lru-cache';
@@ -33,7 +33,7 @@ const cacheLimit = () => ({
 const NEVER = Number.NEGATIVE_INFINITY;
 
 export class LeaseGrace {
-  readonly #env: Pick<Environment, 'now'>;
+  readonly #env: Pick<Environment, 'now' | 'msSinceStall'>;
   readonly #commits: Pick<GroupCommit, 'isLate'>;
   /** When this server started. `NEVER`: its workers run in this process, so a restart needs no grace period. */
   readonly #restartedAt: number;
@@ -55,7 +55,10 @@ export class LeaseGrace {
   /** The times of the last durable commits that were at least a second apart, the oldest first. */
   readonly #workedAt: number[] = Array(SCANNER_WORKING_SECONDS).fill(NEVER);
 
-  constructor(env: Pick<Environment, 'now' | 'hasRemoteWorkers'>, commits: Pick<GroupCommit, 'isLate'>) {
+  constructor(
+    env: Pick<Environment, 'now' | 'hasRemoteWorkers' | 'msSinceStall'>,
+    commits: Pick<GroupCommit, 'isLate'>,
+  ) {
     this.#env = env;
     this.#commits = commits;
     this.#restartedAt = env.hasRemoteWorkers ? env.now() : NEVER;
@@ -70,7 +73,7 @@ export class LeaseGrace {
     // its shard moves, or its server restarts, every few seconds.
     const isAbandoned = dueAt + SETTLE_RETRY_MS < Math.max(takenAt, this.#restartedAt);
     if (isAbandoned) return refusedAt + LEASE_GRACE_MS;
-    const outageAt = this.#commits.isLate ? this.#env.now() : this.#outageAt;
+    const outageAt = this.#commits.isLate ? this.#env.now() : Math.max(this.#outageAt, this.#stalledAt());
     const couldExtend = Math.max(dueAt, takenAt) < this.#workedAt.at(-workingSeconds)!;
     const restartedAt = row.leasedAt !== null && row.leasedAt < this.#restartedAt ? this.#restartedAt : NEVER;
     return Math.max(restartedAt, takenAt, refusedAt, couldExtend ? NEVER : outageAt) + LEASE_GRACE_MS;
@@ -100,5 +103,10 @@ export class LeaseGrace {
     if (Math.abs(now - this.#workedAt.at(-1)!) < 1_000) return;
     this.#workedAt.shift();
     this.#workedAt.push(now);
+  }
+
+  #stalledAt(): number {
+    const sinceMs = this.#env.msSinceStall?.();
+    return sinceMs === undefined ? NEVER : this.#env.now() - Math.floor(sinceMs);
   }
 }

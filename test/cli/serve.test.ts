@@ -47,6 +47,19 @@ async function sendHalfRequest(url: string): Promise<void> {
 }
 
 describe('ebbmark serve', () => {
+  it('keeps leases while it stalls, as on a disk that hangs', async () => {
+    const { url, child } = await serve();
+    await post(url, '/v1/topics/mail/tasks', { tasks: [{ payload: 1, maxAttempts: 1 }] });
+    const { tasks } = await lease(url, { topics: ['mail'], leaseMs: 2_000 });
+    child.kill('SIGSTOP');
+    await expect(fetch(`${url}/healthz`, { signal: AbortSignal.timeout(3_000) })).rejects.toThrow();
+    child.kill('SIGCONT');
+    await fetch(`${url}/healthz`);
+    await post(url, '/v1/leases/settle', { ack: [{ leaseId: tasks[0]!.leaseId }] });
+    const task = await fetch(`${url}/v1/topics/mail/tasks/${tasks[0]!.id}`);
+    expect(await task.json()).toMatchObject({ state: 'done' });
+  });
+
   it.each(['SIGTERM', 'SIGINT'] as const)(
     'ends by %s with 0 within five seconds, long polls answered',
     async (signal) => {

@@ -6,6 +6,7 @@ import { resolve } from 'node:path';
 import closeWithGrace from 'close-with-grace';
 import { systemEnvironment } from '../../api/environment.ts';
 import type { Keyring } from '../../api/keys.ts';
+import { watchForStalls } from '../../api/stall-watch.ts';
 import { MAX_PAYLOAD_BYTES } from '../../core/bounds.ts';
 import { QueueError } from '../../core/errors.ts';
 import { portOf } from '../../core/url.ts';
@@ -90,6 +91,7 @@ export async function serve(flags: Flags, env: Environment): Promise<void> {
     environment: {
       ...systemEnvironment(log),
       hasRemoteWorkers: true,
+      msSinceStall: watchForStalls(),
       isTenantActive: () => tenants.isTenantActive(),
       checkQueryTime: () => tenants.checkQueryTime(),
     },
