@@ -124,7 +124,7 @@ class Publisher:
         priority: 0 to 9; 9 goes first, 5 is the default.
         message_id: your own id for the task. The topic has at most one task with this id.
         delay, run_at: when the task is due, as seconds from now or as a datetime.
-        ttl: the task expires if no worker has completed it after so many seconds.
+        ttl: the task expires if it still waits after so many seconds. A running attempt may finish.
         max_attempts: after so many failures the task goes to the dead letters.
         max_run: an attempt fails after so many seconds.
         on_duplicate: what happens if the topic has a task with this message id: `keep` it (the default), publish it
