@@ -10,6 +10,7 @@ import type { Duplex } from 'node:stream';
 import { urlToHttpOptions } from 'node:url';
 import { invalid } from '../core/errors.ts';
 import { portOf } from '../core/url.ts';
+import { steppedTimeout } from './stepped-timeout.ts';
 
 /** How long a proxy may take to open a tunnel. */
 const TUNNEL_MS = 10_000;
@@ -108,10 +109,10 @@ export class TunnelAgent extends https.Agent {
   override createConnection(options: https.RequestOptions, done: (error: Error | null, socket?: Duplex) => void) {
     const { lookup } = this.options;
     const request = (this.#proxy.protocol === 'https:' ? https : http).request({ ...this.tunnel, lookup });
-    const timer = setTimeout(() => request.destroy(new Error(`no tunnel within ${TUNNEL_MS} ms`)), TUNNEL_MS);
+    const cancelTimer = steppedTimeout(TUNNEL_MS, () => request.destroy(new Error(`no tunnel within ${TUNNEL_MS} ms`)));
     this.#opening.add(request);
     request.once('close', () => {
-      clearTimeout(timer);
+      cancelTimer();
       this.#opening.delete(request);
     });
     const fail = (why: string): void => done(new Error(`the proxy ${this.#proxy.host} ${why}`));

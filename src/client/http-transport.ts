@@ -7,10 +7,10 @@ import { context, propagation } from '@opentelemetry/api';
 import { invalid } from '../core/errors.ts';
 import { currentTls, type TlsCredentials, type TlsSource } from '../core/tls.ts';
 import { portOf } from '../core/url.ts';
-import { LONGEST_TIMER_MS } from './abort.ts';
 import { AddressCache } from './address-cache.ts';
 import { ConnectionError } from './errors.ts';
 import { isLoopback, loginOf, proxyAuthorization, proxyFor, TunnelAgent } from './forward-proxy.ts';
+import { steppedTimeout } from './stepped-timeout.ts';
 
 export interface HttpCall {
   readonly method: 'GET' | 'POST' | 'PUT' | 'PATCH' | 'DELETE';
@@ -142,7 +142,6 @@ export class HttpTransport {
       const sentAt = performance.now();
       let isHalfClosed = false;
       let isAnswering = false;
-      let lastRead: NodeJS.Immediate | undefined;
       const sent: Record<string, string | number> = {
         accept: 'application/json',
         ...(body === undefined
@@ -153,8 +152,7 @@ export class HttpTransport {
       propagation.inject(context.active(), sent);
       const { request, mayHaveArrived } = this.#open(method, path, sent);
       const end = (): void => {
-        clearTimeout(timer);
-        clearImmediate(lastRead);
+        cancelTimer();
         signal?.removeEventListener('abort', abort);
       };
       const fail = (error: Error): void => {
@@ -174,22 +172,21 @@ export class HttpTransport {
         // Destroys an unsent request even in `half-close` mode, because no answer can be lost.
         if (!isHalfClosed || request.socket === null || !mayHaveArrived()) destroy(new Error('aborted'));
         else if (!isAnswering) {
-          clearTimeout(timer);
+          cancelTimer();
           if (this.#mayBeProxied)
-            timer = setTimeout(halfClose, Math.max(0, sentAt + PROXIED_POLL_MS - performance.now()));
+            cancelTimer = steppedTimeout(Math.max(0, sentAt + PROXIED_POLL_MS - performance.now()), halfClose);
           else halfClose();
         }
       };
       const halfClose = (): void => {
         request.socket?.end();
-        timer = setTimeout(() => request.destroy(), HALF_CLOSE_MS);
+        cancelTimer = steppedTimeout(HALF_CLOSE_MS, () => request.destroy());
       };
       const giveUp = (): void => {
         this.#closeIdle();
         destroy(new Error(`no answer within ${timeoutMs} ms`));
       };
-      // `setImmediate` lets Node read the socket before `giveUp`. The answer may have come while the loop was blocked.
-      let timer = setTimeout(() => (lastRead = setImmediate(giveUp)), Math.min(timeoutMs, LONGEST_TIMER_MS));
+      let cancelTimer = steppedTimeout(timeoutMs, giveUp);
       signal?.addEventListener('abort', abort, { once: true });
       // Uses `on` instead of `once`, because a connection that breaks during a response can emit several errors.
       request.on('error', fail);
@@ -198,8 +195,8 @@ export class HttpTransport {
         isAnswering = true;
         // Replaces the half-close timer with the full time-out, so that an answer with leased tasks can download.
         if (isHalfClosed) {
-          clearTimeout(timer);
-          timer = setTimeout(giveUp, Math.min(timeoutMs, LONGEST_TIMER_MS));
+          cancelTimer();
+          cancelTimer = steppedTimeout(timeoutMs, giveUp);
         }
         const headAt = performance.now();
         let text = '';

@@ -14,6 +14,7 @@ import type { Backend } from './backend.ts';
 import { isLeaseLost } from './errors.ts';
 import { LeaseWatcher } from './lease-watcher.ts';
 import type { Standby } from './standby.ts';
+import { nextStepEnd } from './stepped-timeout.ts';
 
 export interface ExtenderOptions {
   readonly leaseMs: number;
@@ -221,14 +222,9 @@ export class ActiveLease {
     else if (now >= this.#extendAt) {
       this.#extendAt = NEVER;
       void this.#extend();
-    } else if (this.#stepsLeft-- > 0) this.#beginStep(now);
+    } else if (this.#stepsLeft-- > 0)
+      this.#stepEndsAt = nextStepEnd(this.#stepEndsAt, now, this.#extender.options.leadMs / WAIT_STEPS);
     else this.#giveUp();
-  }
-
-  /** Begins the next of the `WAIT_STEPS`. A timer that is late by less than a step does not prolong the wait. */
-  #beginStep(now: number): void {
-    const stepMs = this.#extender.options.leadMs / WAIT_STEPS;
-    this.#stepEndsAt = (now - this.#stepEndsAt < stepMs ? this.#stepEndsAt : now) + stepMs;
   }
 
   /** Records that the lease has ended. It has no effect while the task is being settled. */

@@ -243,3 +243,16 @@ it('an answer that arrives during a block does not time out', async () => {
   const queue = new HttpQueue((await listen(server)).url, { requestTimeoutMs: 600 });
   expect(await queue.lease()).toEqual([]);
 });
+
+it('a call does not time out while each turn that it needs to connect is blocked', async () => {
+  const authority = await makeAuthority('company');
+  const { url } = await serverForTest({ tls: await authority.issue('server', { addresses: ['127.0.0.1'] }) });
+  const queue = new HttpQueue(url, { tls: { ca: authority.ca }, requestTimeoutMs: 600 });
+  let hasEnded = false;
+  const leased = queue.lease({ topics: ['t'] }).finally(() => (hasEnded = true));
+  for (let turn = 0; turn < 4 && !hasEnded; turn++) {
+    block(700);
+    await setImmediate();
+  }
+  expect(await leased).toEqual([]);
+});
