@@ -12,6 +12,7 @@ import time
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -557,3 +558,14 @@ def test_a_child_that_hangs_in_its_imports_ends_the_worker(
     monkeypatch.setattr("ebbmark._child_process._START_SECONDS", 0.5)
     with pytest.raises(EbbmarkError, match="has not finished its imports"):
         client.subscriber(topic).run_in_processes(importlib.import_module("hangs_in_child").handle)
+
+
+def test_a_child_that_dies_in_its_imports_ends_the_worker_although_the_handler_is_large(
+    client: Client, topic: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    source = f"import os\nif os.getpid() != {os.getpid()}: os._exit(3)\ndef handle(table, task): pass"
+    (tmp_path / "dies_in_child.py").write_text(source)
+    monkeypatch.setattr(sys, "path", [str(tmp_path), *sys.path])
+    handler = partial(importlib.import_module("dies_in_child").handle, [str(number) for number in range(100_000)])
+    with pytest.raises(EbbmarkError, match="exit code 3"):
+        client.subscriber(topic).run_in_processes(handler)

@@ -2,7 +2,10 @@
 
 The parent holds the lease. It sends the child a task, and relays each settlement of the child:
 
-    parent ───(task, payload type)───▶ child
+    parent ◀───────────None─────────── child  once: the child has imported the main script
+           ──────────handler─────────▶        once
+           ◀───────────None───────────        the child is ready for a task
+           ───(task, payload type)───▶
            ◀──(number, kind, fields)──        any number of times
            ──(number, error or None)─▶
            ◀───────────None───────────        the child is ready for the next task
@@ -102,12 +105,17 @@ class ChildProcess:
             # Spawns, because a fork would copy the locks that other threads hold.
             context = multiprocessing.get_context("spawn")
             pipe, childs_end = context.Pipe()
-            process = context.Process(target=_serve, args=(self._handler, childs_end), name="ebbmark-handler")
+            process = context.Process(target=_serve, args=(childs_end,), name="ebbmark-handler")
             _restore_main_file()
             process.start()
             childs_end.close()
             self._child = (process, pipe)
-            self._receive(partial(self._reason_to_end_start, time.monotonic()))
+            reason_to_kill = partial(self._reason_to_end_start, time.monotonic())
+            # Sends the handler only when the child reads. If it were among the arguments and exceeded a pipe's buffer,
+            # `start` would block during the child's imports, and for ever if the child died in them.
+            self._receive(reason_to_kill)
+            self._send(self._handler)
+            self._receive(reason_to_kill)
         return self._handle
 
     def _reason_to_end_start(self, began_at: float) -> Exception | None:
@@ -220,7 +228,9 @@ class _RemoteSettler:
         return answer
 
 
-def _serve(handler: Callable[[Task[Any]], object], pipe: _Pipe) -> None:
+def _serve(pipe: _Pipe) -> None:
+    pipe.send(None)
+    handler: Callable[[Task[Any]], object] = pipe.recv()
     if sys.platform != "win32":
         # Starts a new session, and with it a process group. A group in the terminal's session would be a background
         # job, which the terminal stops when a program such as ffmpeg uses stdin.
