@@ -14,6 +14,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from functools import partial
 from pathlib import Path
+from typing import Any
 
 import pytest
 from support import FORK_IN_C, PATIENCE, Proxy, Server, eventually, running, server_of_its_own
@@ -549,23 +550,26 @@ threading.Thread(target=answer.done).start()
         assert program.end() == 0
 
 
+def handler_from_module(name: str, in_child: str, folder: Path, monkeypatch: pytest.MonkeyPatch) -> Any:
+    """Returns the handler of a new module. Importing that module in a child process runs the statement `in_child`."""
+    source = f"import os, threading\nif os.getpid() != {os.getpid()}: {in_child}\ndef handle(*_): pass"
+    (folder / f"{name}.py").write_text(source)
+    monkeypatch.setattr(sys, "path", [str(folder), *sys.path])
+    return importlib.import_module(name).handle
+
+
 def test_a_child_that_hangs_in_its_imports_ends_the_worker(
     client: Client, topic: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    source = f"import os, threading\nif os.getpid() != {os.getpid()}: threading.Event().wait()\ndef handle(task): pass"
-    (tmp_path / "hangs_in_child.py").write_text(source)
-    monkeypatch.setattr(sys, "path", [str(tmp_path), *sys.path])
+    handler = handler_from_module("hangs_in_child", "threading.Event().wait()", tmp_path, monkeypatch)
     monkeypatch.setattr("ebbmark._child_process._START_SECONDS", 0.5)
     with pytest.raises(EbbmarkError, match="has not finished its imports"):
-        client.subscriber(topic).run_in_processes(importlib.import_module("hangs_in_child").handle)
+        client.subscriber(topic).run_in_processes(handler)
 
 
 def test_a_child_that_dies_in_its_imports_ends_the_worker_although_the_handler_is_large(
     client: Client, topic: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    source = f"import os\nif os.getpid() != {os.getpid()}: os._exit(3)\ndef handle(table, task): pass"
-    (tmp_path / "dies_in_child.py").write_text(source)
-    monkeypatch.setattr(sys, "path", [str(tmp_path), *sys.path])
-    handler = partial(importlib.import_module("dies_in_child").handle, [str(number) for number in range(100_000)])
+    handler = handler_from_module("dies_in_child", "os._exit(3)", tmp_path, monkeypatch)
     with pytest.raises(EbbmarkError, match="exit code 3"):
-        client.subscriber(topic).run_in_processes(handler)
+        client.subscriber(topic).run_in_processes(partial(handler, [str(number) for number in range(100_000)]))
