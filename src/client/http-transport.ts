@@ -10,6 +10,7 @@ import { portOf } from '../core/url.ts';
 import { AddressCache } from './address-cache.ts';
 import { ConnectionError } from './errors.ts';
 import { isLoopback, loginOf, proxyAuthorization, proxyFor, TunnelAgent } from './forward-proxy.ts';
+import { limitIdleSockets } from './idle-sockets.ts';
 import { steppedTimeout } from './stepped-timeout.ts';
 
 export interface HttpCall {
@@ -102,6 +103,7 @@ export class HttpTransport {
     const pool = { ...POOL, lookup: this.#addressCache.lookup };
     this.#agent =
       isTls && proxy !== null ? new TunnelAgent(proxy, url, pool) : new (isSecure ? https : http).Agent(pool);
+    limitIdleSockets(this.#agent);
     this.#headers = {
       ...(key !== null && { authorization: `Bearer ${key}` }),
       ...(relay !== null && { host: url.host, ...proxyAuthorization(relay) }),

@@ -1,6 +1,7 @@
 import http from 'node:http';
 import { expect, it, onTestFinished, vi } from 'vitest';
 import { Connection } from '../../src/client/connection.ts';
+import { MAX_IDLE_SOCKETS } from '../../src/client/idle-sockets.ts';
 import { type ClientOptions, ConnectionError, type ErrorContext } from '../../src/client/index.ts';
 import { deferred } from '../../src/engine/util/deferred.ts';
 import { eventually, serverForTest } from '../http/support/server.ts';
@@ -272,6 +273,25 @@ it('connections are kept and used again', async () => {
   const { publisher, proxy } = await startBreakable();
   for (let n = 0; n < 50; n++) await publisher.publish('mail', n);
   expect(proxy.connections).toBe(1);
+});
+
+it('clients that are never closed keep a limited number of connections together', async () => {
+  const server = http.createServer({ keepAliveTimeout: 600_000 }, (_, response) => answerEnqueued(response));
+  const closed: number[] = [];
+  let opened = 0;
+  server.on('connection', (socket) => {
+    const n = opened++;
+    socket.once('close', () => closed.push(n));
+  });
+  const { url } = await listen(server);
+  const busy = connect(url).publisher();
+  for (let n = 0; n < MAX_IDLE_SOCKETS + 2; n++) {
+    await busy.publish('mail', n);
+    await connect(url).publisher().publish('mail', n);
+  }
+  await eventually(() => closed.length >= 3);
+  // The first connection stays, because `busy` keeps using it.
+  expect(closed.sort()).toEqual([1, 2, 3]);
 });
 
 it('an address may have a path, and a name with a password', async () => {
