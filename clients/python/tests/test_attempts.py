@@ -8,7 +8,7 @@ import json
 import smtplib
 import socket
 import threading
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from http import HTTPStatus
 from types import SimpleNamespace
@@ -320,6 +320,16 @@ def test_a_future_of_a_batch_settles_its_task_as_soon_as_it_ends(client: Client,
             bad.result(PATIENCE)
         may_end.set()
         assert slow.result(PATIENCE) is True
+
+
+def test_a_batch_handler_may_return_an_iterator(client: Client, topic: str) -> None:
+    def invert(tasks: Sequence[Task]) -> Iterator[float]:
+        return (1 / task.payload for task in tasks)
+
+    with in_background(client, client.subscriber(topic).run_batch, invert):
+        assert client.publisher().publish(topic, 2).result(PATIENCE) == 0.5
+        with pytest.raises(TaskFailedError, match="ZeroDivisionError"):
+            client.publisher().publish(topic, 0, max_attempts=1).result(PATIENCE)
 
 
 def test_a_batch_handler_that_returns_an_unusable_value_does_not_run_again(client: Client, topic: str) -> None:

@@ -9,7 +9,7 @@ import math
 import threading
 import time
 from collections import deque
-from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Iterable, Sequence
+from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Iterable, Iterator, Sequence
 from concurrent.futures import Future
 from typing import TYPE_CHECKING, Any, Generic, TypeAlias, TypeVar
 
@@ -36,6 +36,7 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 _Returned: TypeAlias = Awaitable[T] | T
 _Outcome: TypeAlias = T | BaseException | asyncio.Future[T] | None
+_Outcomes: TypeAlias = Sequence[_Outcome[T]] | Iterator[_Outcome[T]]
 
 _HOLD_SECONDS = 0.005
 """How long `publish_many` runs before it yields to the event loop. With a fast server, it would never yield."""
@@ -213,7 +214,7 @@ class AsyncSubscriber(base.BaseSubscriber[Payload, Result]):
 
     async def run_batch(
         self,
-        handler: Callable[[Sequence[AsyncTask[Payload]]], _Returned[Sequence[_Outcome[Result]] | None]],
+        handler: Callable[[Sequence[AsyncTask[Payload]]], _Returned[_Outcomes[Result] | None]],
         *,
         size: int = 100,
         wait: Duration = 0,

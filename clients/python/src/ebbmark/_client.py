@@ -29,6 +29,7 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 _Outcome: TypeAlias = T | BaseException | concurrent.futures.Future[T] | None
+_Outcomes: TypeAlias = Sequence[_Outcome[T]] | Iterator[_Outcome[T]]
 
 
 class Client(base.BaseClient, Operations):
@@ -206,7 +207,7 @@ class Subscriber(base.BaseSubscriber[Payload, Result]):
 
     def run_batch(
         self,
-        handler: Callable[[Sequence[Task[Payload]]], Sequence[_Outcome[Result]] | None],
+        handler: Callable[[Sequence[Task[Payload]]], _Outcomes[Result] | None],
         *,
         size: int = 100,
         wait: Duration = 0,
@@ -216,7 +217,7 @@ class Subscriber(base.BaseSubscriber[Payload, Result]):
 
         The handler returns None if all are done, or a list with a result or an exception for each task. If it raises,
         all tasks fail that it has not settled itself. Any other return value turns those tasks into dead letters.
-        A future in the list settles its task as soon as it ends.
+        A future in the list settles its task as soon as it ends. An iterator, such as a `map`, counts as its list.
         A payload that does not fit the class of its `Topic` fails only its own task.
 
         wait: how many seconds a batch waits to fill up after its first task; at most a tenth of a task's `max_run`.

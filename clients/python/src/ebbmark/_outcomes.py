@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import inspect
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from concurrent.futures import CancelledError, Future
 from functools import partial
+from itertools import islice
 from typing import Any, TypeVar, cast
 
 from ._batcher import answer_to_come
@@ -40,9 +41,15 @@ def fail_unreadable(tasks: list[T]) -> list[T]:
 
 
 def outcomes_of(returned: object, count: int) -> Sequence[object]:
-    """Returns a result or an exception for each task. Raises UnrecoverableError if `returned` has the wrong form."""
+    """Returns a result or an exception for each task. Call this in the handler's context.
+
+    Raises UnrecoverableError if `returned` has the wrong form, and whatever an iterator raises.
+    """
     if returned is None or inspect.iscoroutine(returned):
         return [_outcome_of(returned)] * count
+    if isinstance(returned, Iterator):
+        # A lazy `map` or a generator does its work only now. The limit stops an endless one.
+        returned = list(islice(cast("Iterator[object]", returned), count + 1))
     outcomes = cast("Sequence[object]", returned) if isinstance(returned, (list, tuple)) else ()
     if len(outcomes) == count:
         return outcomes

@@ -98,7 +98,7 @@ def _run_once(worker: Worker, slot: Slot, handler: BatchHandler, context: contex
     answers: list[Future[None]] = []
     fatal: BaseException | None = None
     try:
-        outcomes = _resolved(tasks, outcomes_of(context.run(handler, tuple(tasks)), len(tasks)), answers)
+        outcomes = _resolved(tasks, context.run(lambda: outcomes_of(handler(tuple(tasks)), len(tasks))), answers)
     except BaseException as error:
         outcomes = [error] * len(tasks)
         fatal = error if isinstance(error, (SystemExit, KeyboardInterrupt)) else None
