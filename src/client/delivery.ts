@@ -29,7 +29,7 @@ import { nackOf } from './nack.ts';
 import type { Settlements } from './settlements.ts';
 import type { Task, TaskChange } from './task.ts';
 import type { SchemaRegistry } from './topic-schemas.ts';
-import { withoutUnits } from './with-units.ts';
+import { delayMsOf } from './with-units.ts';
 
 /** How long a handler has to stop after its signal is aborted. */
 export const ABORT_GRACE_MS = 1_000;
@@ -295,7 +295,7 @@ export class Delivery implements Task, LeaseListener {
 
   readonly snooze = (ms: number | Duration, change: TaskChange = {}): Promise<void> => {
     if (ms == null) throw invalid('/delayMs', ms, 'milliseconds, or a number with a unit', '"30s"');
-    const { delayMs } = withoutUnits<{ delayMs: number }>({ delayMs: typeof ms === 'number' ? Math.max(0, ms) : ms });
+    const delayMs = delayMsOf(ms);
     return handled(this.#settle('release', () => this.#host.settlements.release(this.#lease, delayMs, change)));
   };
 

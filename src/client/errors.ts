@@ -5,7 +5,7 @@ import { type ErrorCode, isInstance, QueueError } from '../core/errors.ts';
 import { integer } from '../core/numbers.ts';
 import type { Duration } from '../core/units.ts';
 import { NACK, type Nack } from './nack.ts';
-import { withoutUnits } from './with-units.ts';
+import { delayMsOf } from './with-units.ts';
 
 /** The client accepts no new work, because `startDraining()` or `drain()` was called. */
 export class ClientDrainingError extends Error {
@@ -108,9 +108,12 @@ export class RetryAfterError extends Error {
   override name: string = this.constructor === RetryAfterError ? 'RetryAfterError' : this.constructor.name;
   readonly ms: number;
 
-  /** @param ms the delay before the retry: milliseconds, or a duration such as `'5m'`. At most 366 days */
+  /**
+   * @param ms the delay before the retry: milliseconds, or a duration such as `'5m'`. At most 366 days. A
+   *   negative number counts as 0
+   */
   constructor(ms: number | Duration, message?: string) {
-    const { delayMs } = withoutUnits<{ delayMs: number }>({ delayMs: ms });
+    const delayMs = delayMsOf(ms);
     super(message ?? `will be tried again in ${delayMs} ms`);
     this.ms = integer(delayMs, '/ms', 0, DELAY_MS.max);
   }

@@ -45,6 +45,13 @@ export function withoutUnits<Options>(options: WithUnits<Options>): Options {
   return plain as Options;
 }
 
+/**
+ * Converts a handler's delay to milliseconds. A negative number counts as 0, as `resetAt - Date.now()` can be one.
+ * @throws QueueError `invalid-input`
+ */
+export const delayMsOf = (delay: number | Duration): number =>
+  plainValue('delayMs', typeof delay === 'number' ? Math.max(0, delay) : delay) as number;
+
 function plainValue(name: string, value: unknown): unknown {
   if (value instanceof Date && (name === 'runAt' || settingType(name) === 'time')) {
     if (Number.isNaN(value.getTime())) throw invalid(`/${name}`, String(value), 'a time', 'new Date(2030, 0, 31)');

@@ -319,6 +319,7 @@ it('a wait for a result tells the error, also of a thrown value that has no JSON
 
 it('a retry takes a duration, or a delay with a fraction', () => {
   expect([new RetryAfterError('5m').ms, new RetryAfterError(1_500.5).ms]).toEqual([300_000, 1_501]);
+  expect(new RetryAfterError(-1).ms).toBe(0);
 });
 
 it('gives a task back that has waited behind blocking handlers for much of its time-out', async ({ client, queue }) => {

@@ -309,7 +309,7 @@ onBoth('a subscriber', (it) => {
     // @ts-expect-error no function
     expect(() => client.subscriber('a').run('work')).toThrow(/"work" is not a function; for example/);
     expect(() => client.subscriber('a').run(() => 1, { concurrency: 0 })).toThrow(/concurrency: "0" is not an integer/);
-    expect(() => new RetryAfterError(-1)).toThrow(/ms: "-1" is not an integer/);
+    expect(() => new RetryAfterError(Number.NaN)).toThrow(/ms: "NaN" is not an integer/);
   });
 
   it('rejects run() if the queue refuses to lease', async ({ client }) => {
