@@ -54,6 +54,8 @@ export interface ServerOptions extends HostRules {
   /** Returns the number of leased tasks, faster than `queue.status()`. */
   readonly leasedCount?: () => number;
   readonly timeouts?: Timeouts;
+  /** See `Environment.msSinceStall`. Default: the process never stalls. */
+  readonly msSinceStall?: () => number;
   /** The server logs failures, but never payloads. At the level `debug`, it also logs each request. */
   readonly log?: HttpLogger;
   /** The API keys of the store. Without them, the server requires no keys, and allows every call. */
@@ -127,7 +129,7 @@ const MAX_PARAM_LENGTH = 8192;
 export async function createServer(queue: Queue, options: ServerOptions = {}): Promise<HttpServer> {
   const log = options.log ?? null;
   const keys = options.keys ?? null;
-  const waits = new LongPolls();
+  const waits = new LongPolls(options.msSinceStall);
   const warn = throttledWarnings(log ?? silentLogger, () => performance.now());
   const budgets = new Budgets(
     limitsFrom(options.budgets ?? {}),

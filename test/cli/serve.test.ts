@@ -8,7 +8,7 @@ import { join } from 'node:path';
 import Database from 'better-sqlite3';
 import { describe, expect, it, onTestFinished } from 'vitest';
 import { writeServerRecord } from '../../src/cli/server/pid-file.ts';
-import { rawPost, sendRaw } from '../http/support/server.ts';
+import { rawGet, rawPost, sendRaw } from '../http/support/server.ts';
 import { tasksOf } from '../support/queue.ts';
 import { tempDirForFile, tempStore } from '../support/temp.ts';
 import { failed, storeWith } from './support/commands.ts';
@@ -58,6 +58,20 @@ describe('ebbmark serve', () => {
     await post(url, '/v1/leases/settle', { ack: [{ leaseId: tasks[0]!.leaseId }] });
     const task = await fetch(`${url}/v1/topics/mail/tasks/${tasks[0]!.id}`);
     expect(await task.json()).toMatchObject({ state: 'done' });
+  });
+
+  it.each([0, 20_000])('leases nothing to a call that was given up in a stall, with waitMs %i', async (waitMs) => {
+    const { url, child } = await serve();
+    await post(url, '/v1/topics/mail/tasks', { tasks: [{ payload: 1, maxAttempts: 1 }] });
+    const raw = await sendRaw(Number(new URL(url).port), rawGet('/healthz'));
+    await raw.until(/HTTP\/1\.1 200 /);
+    child.kill('SIGSTOP');
+    raw.socket.write(rawPost('/v1/leases', JSON.stringify({ topics: ['mail'], waitMs })));
+    await expect(fetch(`${url}/healthz`, { signal: AbortSignal.timeout(3_000) })).rejects.toThrow();
+    raw.socket.destroy();
+    child.kill('SIGCONT');
+    await fetch(`${url}/healthz`);
+    expect((await lease(url, { topics: ['mail'], waitMs: 5_000 })).tasks).toMatchObject([{ attempt: 1 }]);
   });
 
   it.each(['SIGTERM', 'SIGINT'] as const)(

@@ -86,12 +86,13 @@ export async function serve(flags: Flags, env: Environment): Promise<void> {
   const newFile = newFileOf(settings.store);
   if (newFile !== null && asksForKeys) throw noKey(options.store);
   let tenants = { isTenantActive: (): boolean => false, checkQueryTime: (): void => {} };
+  const msSinceStall = watchForStalls();
   const queue = await openLocalQueue({
     ...options,
     environment: {
       ...systemEnvironment(log),
       hasRemoteWorkers: true,
-      msSinceStall: watchForStalls(),
+      msSinceStall,
       isTenantActive: () => tenants.isTenantActive(),
       checkQueryTime: () => tenants.checkQueryTime(),
     },
@@ -124,6 +125,7 @@ export async function serve(flags: Flags, env: Environment): Promise<void> {
         connections: settings.maxConnections,
       },
       leasedCount: () => queue.leasedCount,
+      msSinceStall,
       // Accepts any Host header if calls need API keys. The Host check only stops DNS rebinding, which keys stop too.
       anyHost: asksForKeys,
       ...hosts,

@@ -55,6 +55,7 @@ export class Leasing {
     signal?: AbortSignal,
   ): Promise<readonly LeasedTask[]> {
     const tasks = await this.#deliveries.track(this.#lease(reply, caller, request, signal));
+    await this.#waits.noticeDisconnects();
     // A server that stops may have no time to release tasks, so it withholds nothing.
     if (!runsSuspect || this.#waits.isStopping) return tasks;
     // `runsSuspect` means that the worker is running a task that may crash it. So the server withholds the tasks that

@@ -1,7 +1,11 @@
 import type { ServerResponse } from 'node:http';
 import type { Socket } from 'node:net';
+import { setImmediate } from 'node:timers/promises';
 import type { FastifyReply } from 'fastify';
 import type { Account } from './key-accounts.ts';
+
+/** For this long after a stall, the server may still work on calls that arrived during it. */
+const BACKLOG_MS = 10_000;
 
 /**
  * Tracks long polls, and aborts each when its client disconnects or the server stops.
@@ -13,7 +17,12 @@ export class LongPolls {
   readonly #open = new Map<AbortController, Account>();
   readonly #onClose = new WeakMap<Socket, Set<() => void>>();
   readonly #onLoss = new WeakMap<ServerResponse, () => void>();
+  readonly #msSinceStall: () => number;
   #stopping = false;
+
+  constructor(msSinceStall = () => Number.POSITIVE_INFINITY) {
+    this.#msSinceStall = msSinceStall;
+  }
 
   get isStopping(): boolean {
     return this.#stopping;
@@ -34,6 +43,14 @@ export class LongPolls {
       // During a shutdown, tells the client not to reuse this connection, which is about to close.
       if (this.#stopping) reply.header('connection', 'close');
     }
+  }
+
+  /**
+   * After a stall, lets the event loop read the sockets. Await it before an answer with leased tasks. A client may have
+   * given up its call during the stall, and until Node has seen that close, the answer would count as sent.
+   */
+  async noticeDisconnects(): Promise<void> {
+    if (this.#msSinceStall() < BACKLOG_MS) await setImmediate();
   }
 
   /** Calls back if the connection closes before the kernel has accepted the whole response. */

@@ -36,6 +36,7 @@ export function clusterRoute(app: App, { waits, isStopping, keyScheduler }: Rout
             : answer();
         });
         waits.whenUnsent(reply.raw, unsent);
+        await waits.noticeDisconnects();
         return reply.type(PEER_CONTENT_TYPE).send(Buffer.from(body.buffer, body.byteOffset, body.length));
       },
     );
