@@ -31,7 +31,8 @@ interface Lease {
 }
 
 interface Watch {
-  readonly leases: ReadonlyMap<string, Lease>;
+  /** The leases of the polls that are under way. One poll takes at most `LEASE_TASKS`. */
+  readonly leases: Map<string, Lease>;
   readonly isShort: boolean;
   readonly controller: AbortController;
 }
@@ -105,6 +106,8 @@ export class LeaseWatcher {
       if (this.#watch === watch && !(error instanceof ConnectionError))
         this.#pausedUntil = performance.now() + PAUSE_AFTER_ERROR_MS;
     }
-    if (this.#watch === watch) this.#endWatch();
+    // Lets the other polls run on, because their answers may be in transit.
+    for (const leaseId of leaseIds) watch.leases.delete(leaseId);
+    if (this.#watch === watch && watch.leases.size === 0) this.#endWatch();
   }
 }
