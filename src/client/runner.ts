@@ -30,6 +30,7 @@ export const eachBatch =
   async (tasks, settle) => {
     // Freezes `tasks` so that the handler cannot reorder them, because outcomes are matched to tasks by position.
     const values = (await handler(Object.freeze(tasks))) ?? tasks.map(() => undefined);
+    if (isError(values)) throw values;
     if (!Array.isArray(values) || values.length !== tasks.length) {
       const rule = `nothing, or an array with a result or an Error for each of the ${tasks.length} tasks`;
       throw finishedBadly(invalid('/outcomes', values, rule, 'tasks.map(() => null)'));

@@ -101,15 +101,15 @@ export type Handler<K extends Task> = (task: K) => Returned<TaskResult<K> | Erro
 
 /**
  * Works on several tasks. It returns nothing if all are complete, or an array with an outcome for each task in the
- * same order: an `Error` fails that task, and any other value is its result. When it throws, all have failed. A task
- * that the handler has settled itself keeps that outcome. Promises in the array are awaited. A rejected entry of
- * `Promise.allSettled` fails its task. To store a result of that shape, call `task.success`.
+ * same order: an `Error` fails that task, and any other value is its result. When it throws or returns one Error,
+ * all have failed. A task that the handler has settled itself keeps that outcome. Promises in the array are awaited. A
+ * rejected entry of `Promise.allSettled` fails its task. To store a result of that shape, call `task.success`.
  *
  * If the handler throws only because the attempt of one task has ended, the other tasks are released, not failed.
  *
- * If it returns a non-array, or an array of the wrong length, the tasks become dead letters. A retry would repeat
+ * If it returns any other value, or an array of the wrong length, the tasks become dead letters. A retry would repeat
  * finished work.
  */
 export type BatchHandler<K extends Task> = (
   tasks: readonly K[],
-) => Returned<readonly Returned<TaskResult<K> | Error>[]>;
+) => Returned<readonly Returned<TaskResult<K> | Error>[] | Error>;

@@ -60,6 +60,7 @@ onBoth('a batch handler', (it) => {
 
 it.each([
   ['throws', () => Promise.reject(new Error('database down')), 'database down'],
+  ['returns one Error', () => new Error('database down'), 'database down'],
   ['returns too few outcomes', () => ['one'], 'for each of the 2 tasks'],
 ])('a batch handler that %s fails all of its tasks', async (_, handler, reason) => {
   const { client, queue } = await startWorld();

@@ -322,6 +322,15 @@ def test_a_future_of_a_batch_settles_its_task_as_soon_as_it_ends(client: Client,
         assert slow.result(PATIENCE) is True
 
 
+def test_a_batch_handler_that_returns_one_exception_is_retried(client: Client, topic: str) -> None:
+    def handle(tasks: Sequence[Task]) -> Exception | None:
+        return ConnectionError("database down") if tasks[0].attempt == 1 else None
+
+    client.configure(topic, backoff=0)
+    with in_background(client, client.subscriber(topic).run_batch, handle):
+        assert client.publisher().publish(topic, 1).result(PATIENCE) is None
+
+
 def test_a_batch_handler_may_return_an_iterator(client: Client, topic: str) -> None:
     def invert(tasks: Sequence[Task]) -> Iterator[float]:
         return (1 / task.payload for task in tasks)

@@ -36,7 +36,7 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 _Returned: TypeAlias = Awaitable[T] | T
 _Outcome: TypeAlias = T | BaseException | asyncio.Future[T] | None
-_Outcomes: TypeAlias = Sequence[_Outcome[T]] | Iterator[_Outcome[T]]
+_Outcomes: TypeAlias = Sequence[_Outcome[T]] | Iterator[_Outcome[T]] | BaseException
 
 _HOLD_SECONDS = 0.005
 """How long `publish_many` runs before it yields to the event loop. With a fast server, it would never yield."""

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 _Outcome: TypeAlias = T | BaseException | concurrent.futures.Future[T] | None
-_Outcomes: TypeAlias = Sequence[_Outcome[T]] | Iterator[_Outcome[T]]
+_Outcomes: TypeAlias = Sequence[_Outcome[T]] | Iterator[_Outcome[T]] | BaseException
 
 
 class Client(base.BaseClient, Operations):
@@ -215,8 +215,9 @@ class Subscriber(base.BaseSubscriber[Payload, Result]):
     ) -> None:
         """Like `run`, but the handler gets up to `size` tasks at once: a tuple, because outcomes go by position.
 
-        The handler returns None if all are done, or a list with a result or an exception for each task. If it raises,
-        all tasks fail that it has not settled itself. Any other return value turns those tasks into dead letters.
+        The handler returns None if all are done, or a list with a result or an exception for each task. If it raises
+        or returns one exception, all tasks fail that it has not settled itself. Any other return value turns those
+        tasks into dead letters.
         A future in the list settles its task as soon as it ends. An iterator, such as a `map`, counts as its list.
         A payload that does not fit the class of its `Topic` fails only its own task.
 

@@ -45,7 +45,7 @@ def outcomes_of(returned: object, count: int) -> Sequence[object]:
 
     Raises UnrecoverableError if `returned` has the wrong form, and whatever an iterator raises.
     """
-    if returned is None or inspect.iscoroutine(returned):
+    if returned is None or isinstance(returned, BaseException) or inspect.iscoroutine(returned):
         return [_outcome_of(returned)] * count
     if isinstance(returned, Iterator):
         # A lazy `map` or a generator does its work only now. The limit stops an endless one.
