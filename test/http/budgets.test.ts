@@ -420,6 +420,31 @@ describe('connections', () => {
     expect(await (await connect()).closed).toMatch(BUSY);
   });
 
+  it('over the limit can settle, and are then closed', async () => {
+    await start({ connections: 1 });
+    await server.queue.enqueue('t', { payload: 1 });
+    const [task] = await server.queue.lease({ topics: ['t'] });
+    await send(rawPost('/v1/leases', '{"topics":["quiet"],"waitMs":60000}'));
+    await eventually(() => server.queue.status().waiting === 1);
+    const guest = await send(rawPost('/v1/leases/settle', JSON.stringify({ ack: [{ leaseId: task!.leaseId }] })));
+    expect(await guest.closed).toMatch(/^HTTP\/1\.1 200 /);
+    expect(await server.queue.task('t', task!.id)).toMatchObject({ state: 'done' });
+    expect(usage()).toMatchObject({ connections: { now: 1 }, refused: { connections: 0 } });
+  });
+
+  it('that have been idle for a second make room for a new one, but a long poll does not', async () => {
+    await start({ connections: 2 });
+    const poll = await send(rawGet('/healthz') + rawPost('/v1/leases', '{"topics":["quiet"],"waitMs":60000}'));
+    await eventually(() => server.queue.status().waiting === 1);
+    const idle = await send(rawGet('/v1/topics'));
+    await idle.until(/^HTTP\/1\.1 200 /);
+    const isServed = async () => /^HTTP\/1\.1 200 /.test(await (await send(rawGet('/v1/topics'))).until(/\r\n/));
+    await expect.poll(isServed, { timeout: 10_000, interval: 200 }).toBe(true);
+    await idle.closed;
+    await server.queue.enqueue('quiet', { payload: 'still here' });
+    await poll.until(/still here/);
+  });
+
   it('with too many pipelined requests are closed', async () => {
     await start({});
     const raw = await send(rawPost('/v1/leases', '{"topics":["quiet"],"waitMs":60000}').repeat(65));

@@ -144,6 +144,26 @@ it('a key holds half of the connections; a full server answers probes and other 
   await Promise.all(held.map(({ closed }) => closed));
 });
 
+it('a key at its share of the connections can settle, and replaces only its own idle connections', async () => {
+  const { port, newKey } = await start({ budgets: { connections: 3 } });
+  const [{ key }, other] = [await newKey({ prefixes: ['own/'] }), await newKey({ prefixes: ['other/'] })];
+  const call = async (path: string, key: string, body = '{}') => {
+    const raw = await sendRaw(port, rawRequest(`POST ${path}`, key, body));
+    return { raw, isServed: /^HTTP\/1\.1 200 /.test(await raw.until(/\r\n/)) };
+  };
+  const [foreign, idle] = [await call('/v1/leases', other.key), await call('/v1/leases', key)];
+  await expect.poll(async () => (await call('/v1/leases', key)).isServed, { timeout: 20_000 }).toBe(true);
+  await idle.raw.closed;
+  await expect
+    .poll(async () => (await call('/v1/leases/presence', key, '{"worker":"w","returnAfterMs":60000}')).isServed, {
+      timeout: 20_000,
+    })
+    .toBe(true);
+  const settled = await call('/v1/leases/settle', key, '{"ack":[{"leaseId":"unknown"}]}');
+  expect(await settled.raw.closed).toMatch(/^HTTP\/1\.1 200 /);
+  expect(foreign.raw.socket.destroyed).toBe(false);
+});
+
 /** Sends 64 calls that hang until `finish`, and closes the connection of each. */
 async function abandonCalls(line: string, operation: string, prefixes?: readonly string[]) {
   const { server, queue, port, call, newKey, good } = await start({});

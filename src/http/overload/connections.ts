@@ -2,13 +2,15 @@
  * Limits the number of connections. A connection counts for the API key of its latest request.
  *
  * A connection over the limit is a *guest*: the server reads its first request, so that health checks work on a full
- * server. A guest with a valid key evicts the oldest connection without a key. Other guests get `busy`, and are closed.
+ * server. Settlements are served too, so that running tasks keep their leases. A guest with a valid key evicts the
+ * oldest connection without a key. Failing that, a guest replaces an idle connection of its own account. Other guests
+ * get `busy`, and are closed.
  *
  * A peer's connection no longer counts against the limit once the peer has shown its secret. The peer has already
  * charged the forwarded calls to their keys. If its connections counted, one key could fill this server through a peer,
  * and make pings fail.
  */
-import type { IncomingMessage, Server } from 'node:http';
+import type { IncomingMessage, Server, ServerResponse } from 'node:http';
 import type { Socket } from 'node:net';
 import { Server as TlsServer } from 'node:tls';
 import { KEY_TIME } from '../../core/bounds.ts';
@@ -21,6 +23,11 @@ import type { Account } from './key-accounts.ts';
 const GUESTS = 256;
 /** How long a guest (a connection over the limit) has to send its request. */
 const GUEST_MS = 1_000;
+/** A connection that has been idle for less than this is not replaced, because its client is probably about to use it. */
+const IDLE_MS = 1_000;
+
+/** A limit of connections: that of the server, or the share of an API key. */
+type Limit = 'server' | 'share';
 
 interface Connection {
   /** The TCP socket, even if the connection uses TLS. */
@@ -30,6 +37,8 @@ interface Connection {
   isCounted: boolean;
   /** Whether the server has refused the connection. The error answer may still be unsent. */
   isRefused: boolean;
+  /** The number of admitted requests whose answers are not sent yet. */
+  unanswered: number;
   guestTimer?: NodeJS.Timeout;
 }
 
@@ -42,6 +51,8 @@ export class Connections {
   readonly #anonymous = new Set<Connection>();
   /** Connections over the limit, the oldest first. */
   readonly #guests = new Set<Connection>();
+  /** Each account's connections that are between two requests, with the time of the last answer, the oldest first. */
+  readonly #idle = new WeakMap<Account, Map<Connection, number>>();
 
   constructor(server: Server, budgets: Budgets) {
     this.#budgets = budgets;
@@ -56,9 +67,11 @@ export class Connections {
   /**
    * Admits the connection of a request, and charges it to the caller's account.
    * @param caller `probe`: a health check. `peer`: another server, which has shown its secret
+   * @param isSettlement whether the request settles or extends leases. It is then admitted at least as a guest
    * @returns false if the connection is refused. This class then answers, so the caller must hijack the reply
    */
-  admit(request: IncomingMessage, caller: Account | 'probe' | 'peer'): boolean {
+  admit(response: ServerResponse, caller: Account | 'probe' | 'peer', isSettlement = false): boolean {
+    const request = response.req;
     const connection = this.#byAddress.get(remoteEndpoint(request.socket));
     // The connection is closed already, or the request did not come from the network.
     if (connection === undefined) return true;
@@ -67,10 +80,14 @@ export class Connections {
       return false;
     }
     clearTimeout(connection.guestTimer);
-    const refusal = this.#refusalOf(connection, caller);
-    if (refusal === null) return true;
-    this.#refuse(connection, refusal, request);
-    return false;
+    this.#track(connection, response);
+    if (caller === 'peer') this.#release(connection);
+    const limit = typeof caller === 'string' ? null : this.#charge(connection, caller);
+    if (limit === null) return true;
+    this.#release(connection);
+    this.#addGuest(connection);
+    if (!isSettlement) this.#refuse(connection, limit, request);
+    return isSettlement;
   }
 
   isGuest(socket: Socket): boolean {
@@ -82,37 +99,60 @@ export class Connections {
     for (const connection of this.#byAddress.values()) if (connection.account === account) connection.socket.destroy();
   }
 
-  #refusalOf(connection: Connection, caller: Account | 'probe' | 'peer'): QueueError | null {
-    if (caller === 'probe') return null;
-    if (caller === 'peer') {
-      this.#release(connection);
-      return null;
-    }
-    // A caller without a key needs a connection within the limit. `isCounted` is false for a guest, and for a peer's
-    // connection that a proxy now reuses for a client.
-    if (caller.key === null) return connection.isCounted || this.#count(connection) ? null : this.#full();
-    if (caller === connection.account) return null;
-    if (!connection.isCounted && !this.#promote(connection)) return this.#full();
-    if (caller.room('connections', this.#budgets.limits.connections) < 1) return this.#budgets.overShare('connections');
+  /** Counts a connection for an account. @returns the limit that leaves no room for it, or null */
+  #charge(connection: Connection, account: Account): Limit | null {
+    if (account === connection.account) return null;
+    // `isCounted` is false for a guest, and for a peer's connection that a proxy now reuses for a client.
+    if (!connection.isCounted && !this.#promote(connection, account)) return 'server';
+    if (account.key === null) return null;
+    const hasRoom = (): boolean => account.room('connections', this.#budgets.limits.connections) >= 1;
+    if (!hasRoom()) this.#closeIdle(account);
+    if (!hasRoom()) return 'share';
     this.#anonymous.delete(connection);
     connection.account?.add('connections', -1);
-    connection.account = caller;
-    caller.add('connections', 1);
+    connection.account = account;
+    account.add('connections', 1);
     return null;
+  }
+
+  #promote(guest: Connection, account: Account): boolean {
+    if (this.#count(guest)) return true;
+    const [oldest] = this.#anonymous;
+    // On a server that requires no keys, ordinary clients are anonymous too, and no caller has a key.
+    if (oldest !== undefined && account.key !== null) this.#evict(oldest);
+    else this.#closeIdle(account);
+    return this.#count(guest);
+  }
+
+  /** Notes that a connection is in use until the answer is sent. */
+  #track(connection: Connection, response: ServerResponse): void {
+    this.#idleOf(connection.account).delete(connection);
+    connection.unanswered++;
+    response.once('finish', () => {
+      if (--connection.unanswered === 0 && connection.isCounted)
+        this.#idleOf(connection.account).set(connection, performance.now());
+    });
+  }
+
+  /** Closes the connection of an account that has been idle the longest, unless that is less than `IDLE_MS`. */
+  #closeIdle(account: Account): void {
+    const [entry] = this.#idleOf(account);
+    if (entry === undefined) return;
+    const [oldest, idleSince] = entry;
+    if (performance.now() - idleSince < IDLE_MS) return;
+    this.#release(oldest);
+    oldest.socket.destroy();
+  }
+
+  #idleOf(account: Account | null): Map<Connection, number> {
+    const owner = account ?? this.#budgets.accounts.anonymous;
+    if (!this.#idle.has(owner)) this.#idle.set(owner, new Map());
+    return this.#idle.get(owner)!;
   }
 
   #full(): QueueError {
     this.#budgets.countRefusal('connections');
     return this.#busy;
-  }
-
-  #promote(guest: Connection): boolean {
-    if (this.#count(guest)) return true;
-    const [oldest] = this.#anonymous;
-    // Evicts no connection if the server requires no keys (`share === 1`). Ordinary clients are then anonymous too.
-    if (oldest === undefined || this.#budgets.accounts.anonymous.share === 1) return false;
-    this.#evict(oldest);
-    return this.#count(guest);
   }
 
   #count(connection: Connection): boolean {
@@ -125,7 +165,7 @@ export class Connections {
 
   #accept(socket: Socket): void {
     const address = remoteEndpoint(socket);
-    const connection: Connection = { socket, account: null, isCounted: false, isRefused: false };
+    const connection: Connection = { socket, account: null, isCounted: false, isRefused: false, unanswered: 0 };
     this.#byAddress.set(address, connection);
     socket.once('close', () => {
       this.#release(connection);
@@ -140,13 +180,9 @@ export class Connections {
     }, GUEST_MS);
   }
 
-  /**
-   * Sends an error, and closes the connection. Until it is closed, the connection counts against `GUESTS` instead of
-   * the limit of connections.
-   */
-  #refuse(connection: Connection, refusal: QueueError, request: IncomingMessage): void {
-    this.#release(connection);
-    this.#addGuest(connection);
+  /** Sends an error to a guest, and closes its connection. */
+  #refuse(connection: Connection, limit: Limit, request: IncomingMessage): void {
+    const refusal = limit === 'server' ? this.#full() : this.#budgets.overShare('connections');
     connection.isRefused = true;
     const answer = (): void => {
       request.resume();
@@ -154,7 +190,7 @@ export class Connections {
     };
     // Answers at once if the server is full. If only the key's share is full, delays the answer, so that the key's
     // client cannot reconnect in a busy loop.
-    if (refusal === this.#busy) answer();
+    if (limit === 'server') answer();
     else connection.guestTimer = setTimeout(answer, refusalDelayOf(request));
   }
 
@@ -174,6 +210,7 @@ export class Connections {
     clearTimeout(connection.guestTimer);
     if (connection.isCounted) this.#budgets.disconnect();
     connection.account?.add('connections', -1);
+    this.#idleOf(connection.account).delete(connection);
     connection.isCounted = false;
     connection.account = null;
     this.#anonymous.delete(connection);

@@ -63,13 +63,14 @@ export function admitRequests(app: App, context: RouteContext, maxBodyBytes: num
     const { access } = request.routeOptions.config;
     const budget = budgetOf(request);
     const isProbe = budget === 'service' && access === 'open';
-    if (isProbe && connections.isGuest(raw.socket)) reply.header('connection', 'close');
+    const isSettlement = denial === null && request.routeOptions.schema?.operationId === 'settle';
     // A peer's connection is admitted in `preParsing`, after its route has checked the secret.
-    if (access !== 'servers' && !connections.admit(raw, isProbe ? 'probe' : caller.account)) {
+    if (access !== 'servers' && !connections.admit(reply.raw, isProbe ? 'probe' : caller.account, isSettlement)) {
       reply.hijack();
       done();
       return;
     }
+    if ((isProbe || isSettlement) && connections.isGuest(raw.socket)) reply.header('connection', 'close');
     const account = access === 'servers' && caller.key === null ? budgets.accounts.peers : caller.account;
     const bodyBytes = access === 'servers' ? maxBodyBytes * PEER_GROWTH : maxBodyBytes;
     const admission = new Admission(context, account, budget, reply.raw, bodyBytes);
@@ -94,7 +95,7 @@ export function admitRequests(app: App, context: RouteContext, maxBodyBytes: num
   app.addHook('preParsing', (request, reply, _payload, done) => {
     const { raw, admission, routeOptions } = request;
     if (routeOptions.config.access === 'servers') {
-      if (connections.admit(raw, 'peer')) admit(raw, admission, budgets, budgetOf(request));
+      if (connections.admit(reply.raw, 'peer')) admit(raw, admission, budgets, budgetOf(request));
       else reply.hijack();
     }
     done();
