@@ -6,8 +6,8 @@ import asyncio
 import sys
 import threading
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator, Sequence
-from concurrent.futures import ThreadPoolExecutor
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Coroutine, Iterator, Sequence
+from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
@@ -442,6 +442,27 @@ def test_a_batch_handler_may_be_a_plain_function(server: Server, topic: str) -> 
         await worker
 
     run(server, body)
+
+
+@pytest.mark.parametrize("form", ["async generator", "futures of threads"])
+def test_a_batch_handler_may_return_its_outcomes_lazily(server: Server, topic: str, form: str) -> None:
+    async def generate(tasks: Sequence[AsyncTask]) -> AsyncGenerator[str, None]:
+        for task in tasks:
+            yield str(task.payload)
+
+    def submit(tasks: Sequence[AsyncTask]) -> list[Future[str]]:
+        return [executor.submit(str, task.payload) for task in tasks]
+
+    async def body(client: AsyncClient) -> None:
+        worker = asyncio.create_task(
+            client.subscriber(topic).run_batch(generate if form == "async generator" else submit)
+        )
+        assert await (await client.publisher().publish(topic, 1, max_attempts=1)).result() == "1"
+        await client.drain()
+        await worker
+
+    with ThreadPoolExecutor(1) as executor:
+        run(server, body)
 
 
 def test_publish_many_yields_to_the_event_loop(server: Server, topic: str) -> None:

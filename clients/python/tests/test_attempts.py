@@ -10,6 +10,7 @@ import socket
 import threading
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from http import HTTPStatus
 from types import SimpleNamespace
 from typing import Any
@@ -339,6 +340,15 @@ def test_a_batch_handler_may_return_an_iterator(client: Client, topic: str) -> N
         assert client.publisher().publish(topic, 2).result(PATIENCE) == 0.5
         with pytest.raises(TaskFailedError, match="ZeroDivisionError"):
             client.publisher().publish(topic, 0, max_attempts=1).result(PATIENCE)
+
+
+def test_a_batch_whose_iterator_ends_early_is_retried(client: Client, topic: str) -> None:
+    def send(task: Task) -> int:
+        return next(number for number in [task.attempt] if number > 1)
+
+    client.configure(topic, backoff=0)
+    with in_background(client, client.subscriber(topic).run_batch, partial(map, send)):
+        assert client.publisher().publish(topic, 1).result(PATIENCE) == 2
 
 
 def test_a_batch_handler_that_returns_an_unusable_value_does_not_run_again(client: Client, topic: str) -> None:

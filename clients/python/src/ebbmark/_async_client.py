@@ -9,7 +9,16 @@ import math
 import threading
 import time
 from collections import deque
-from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Iterable, Iterator, Sequence
+from collections.abc import (
+    AsyncGenerator,
+    AsyncIterable,
+    AsyncIterator,
+    Awaitable,
+    Callable,
+    Iterable,
+    Iterator,
+    Sequence,
+)
 from concurrent.futures import Future
 from typing import TYPE_CHECKING, Any, Generic, TypeAlias, TypeVar
 
@@ -35,8 +44,8 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 _Returned: TypeAlias = Awaitable[T] | T
-_Outcome: TypeAlias = T | BaseException | asyncio.Future[T] | None
-_Outcomes: TypeAlias = Sequence[_Outcome[T]] | Iterator[_Outcome[T]] | BaseException
+_Outcome: TypeAlias = T | BaseException | asyncio.Future[T] | Future[T] | None
+_Outcomes: TypeAlias = Sequence[_Outcome[T]] | Iterator[_Outcome[T]] | AsyncGenerator[_Outcome[T], None] | BaseException
 
 _HOLD_SECONDS = 0.005
 """How long `publish_many` runs before it yields to the event loop. With a fast server, it would never yield."""
@@ -221,7 +230,7 @@ class AsyncSubscriber(base.BaseSubscriber[Payload, Result]):
         concurrency: int = 1,
     ) -> None:
         """See `Subscriber.run_batch`. After an abort, the handler is cancelled once all its tasks have ended."""
-        await run_in_tasks(self._worker(concurrency, size, wait), lambda tasks: _resolved(handler(tasks)))
+        await run_in_tasks(self._worker(concurrency, size, wait), lambda tasks: _outcomes(handler(tasks)))
 
     async def run_in_processes(self, handler: Callable[[Task[Payload]], Result | None], concurrency: int = 1) -> None:
         """See `Subscriber.run_in_processes`. The handler is a plain function."""
@@ -248,6 +257,12 @@ async def _resolved(value: object) -> object:
     while inspect.isawaitable(value):
         value = await value
     return value
+
+
+async def _outcomes(returned: object) -> object:
+    """Awaits what a batch handler has returned. An async generator does its work only now."""
+    value = await _resolved(returned)
+    return iter([one async for one in value]) if inspect.isasyncgen(value) else value
 
 
 async def _supervise(work: Awaitable[None], check: Callable[[], Awaitable[None]]) -> None:

@@ -8,7 +8,7 @@ import weakref
 from collections.abc import Awaitable, Callable, Sequence
 from concurrent.futures import Future
 from functools import partial
-from typing import Any, TypeAlias
+from typing import Any, TypeAlias, cast
 
 from ._engine import awaited
 from ._errors import ClientClosedError, ClientDrainingError
@@ -78,6 +78,9 @@ def _call_soon(loop: asyncio.AbstractEventLoop, callback: Callable[[], None]) ->
 
 async def _resolved(outcomes: Sequence[object], settle: Callable[[list[object], int], None]) -> Sequence[object]:
     """Waits for the outcomes that are asyncio tasks or futures. Meanwhile, calls `settle` for each that is known."""
+    outcomes = [
+        asyncio.wrap_future(cast("Future[object]", one)) if isinstance(one, Future) else one for one in outcomes
+    ]
     futures: dict[int, asyncio.Future[object]] = {at: one for at, one in enumerate(outcomes) if asyncio.isfuture(one)}
     if not futures:
         return outcomes

@@ -43,13 +43,18 @@ def fail_unreadable(tasks: list[T]) -> list[T]:
 def outcomes_of(returned: object, count: int) -> Sequence[object]:
     """Returns a result or an exception for each task. Call this in the handler's context.
 
-    Raises UnrecoverableError if `returned` has the wrong form, and whatever an iterator raises.
+    Raises UnrecoverableError if `returned` has the wrong form, and another error if an iterator fails or ends early.
     """
     if returned is None or isinstance(returned, BaseException) or inspect.iscoroutine(returned):
         return [_outcome_of(returned)] * count
     if isinstance(returned, Iterator):
         # A lazy `map` or a generator does its work only now. The limit stops an endless one.
         returned = list(islice(cast("Iterator[object]", returned), count + 1))
+        if len(returned) < count:
+            # The remaining tasks have not run, so the batch is retried.
+            raise RuntimeError(
+                f"the handler's iterator ended after {len(returned)} of {count} tasks, as on StopIteration"
+            )
     outcomes = cast("Sequence[object]", returned) if isinstance(returned, (list, tuple)) else ()
     if len(outcomes) == count:
         return outcomes
