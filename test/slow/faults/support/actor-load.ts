@@ -106,11 +106,14 @@ export class ActorLoad {
     const inspector = this.#inspector;
     const drainOne = async (topic: string): Promise<void> => {
       while (performance.now() < deadline) {
+        const leased = await inspector.lease({ topics: [topic], max: 100, maxPerTopic: 100, waitMs: 1_000 });
+        if (leased.kind === 'ok' && leased.value.length > 0) {
+          await inspector.settle({ ack: leased.value.map(({ leaseId }) => ({ leaseId })) });
+          // Does not ask `drained` yet. An ordered topic gives one task a lease, so each call in this loop is costly.
+          continue;
+        }
         const drained = await inspector.drained(topic, 0);
         if (drained.kind === 'ok' && drained.value) return;
-        const leased = await inspector.lease({ topics: [topic], max: 100, maxPerTopic: 100, waitMs: 1_000 });
-        if (leased.kind === 'ok' && leased.value.length > 0)
-          await inspector.settle({ ack: leased.value.map(({ leaseId }) => ({ leaseId })) });
       }
     };
     await Promise.all(this.#world.scenario.topics.map(({ name }) => drainOne(name)));
