@@ -294,6 +294,30 @@ def test_a_thread_that_outlasts_the_time_out_of_its_handler_is_hung(
         run(server, body)
 
 
+def test_a_future_of_a_batch_can_hang_or_raise_stop_iteration(server: Server, topic: str) -> None:
+    may_end = threading.Event()
+
+    def send(task: AsyncTask[str]) -> object:
+        return may_end.wait(PATIENCE) if task.payload == "hangs" else next(iter(list[int]()))
+
+    async def body(client: AsyncClient) -> None:
+        await client.publisher().publish(topic, "hangs", max_attempts=1, max_run=0.5)
+        later = await client.publisher().publish(topic, "stops", max_attempts=1)
+        worker = asyncio.create_task(
+            client.subscriber(topic).run_batch(lambda tasks: [executor.submit(send, task) for task in tasks], size=1)
+        )
+        with pytest.raises(TaskFailedError, match="StopIteration"):
+            await later.result(PATIENCE)
+        health = client.health()
+        may_end.set()
+        assert (health.healthy, health.hung) == (False, 1)
+        await client.drain()
+        await worker
+
+    with ThreadPoolExecutor() as executor:
+        run(server, body)
+
+
 @pytest.mark.parametrize("workers", [1, 2])
 def test_hung_threads_that_fill_their_executor_make_the_client_unhealthy(
     server: Server, topic: str, workers: int

@@ -12,7 +12,7 @@ from typing import Any, TypeAlias, cast
 
 from ._engine import awaited
 from ._errors import ClientClosedError, ClientDrainingError
-from ._executor_jobs import record_jobs, until_finished, watch_executors
+from ._executor_jobs import adopt_job, record_jobs, until_finished, watch_executors
 from ._outcomes import fail_unreadable, outcomes_of, settle_all, settle_early
 from ._subtasks import on_subtask_exit, watch_subtasks
 from ._task import AsyncTask
@@ -78,9 +78,7 @@ def _call_soon(loop: asyncio.AbstractEventLoop, callback: Callable[[], None]) ->
 
 async def _resolved(outcomes: Sequence[object], settle: Callable[[list[object], int], None]) -> Sequence[object]:
     """Waits for the outcomes that are asyncio tasks or futures. Meanwhile, calls `settle` for each that is known."""
-    outcomes = [
-        asyncio.wrap_future(cast("Future[object]", one)) if isinstance(one, Future) else one for one in outcomes
-    ]
+    outcomes = [adopt_job(cast("Future[object]", one)) if isinstance(one, Future) else one for one in outcomes]
     futures: dict[int, asyncio.Future[object]] = {at: one for at, one in enumerate(outcomes) if asyncio.isfuture(one)}
     if not futures:
         return outcomes

@@ -1,5 +1,7 @@
 """A job is a call that a handler has passed to an executor, through `asyncio.to_thread` or `run_in_executor`.
 
+So is an executor's future that a batch handler returns.
+
 Cancelling a handler does not stop its running job. So the job keeps the handler's slot, and can count as hung.
 asyncio does not tell when such a job ends, so this module wraps the event loop's `run_in_executor`. A call that
 names its executor goes straight to that executor. The jobs of asyncio tasks that a handler starts count as its own.
@@ -35,6 +37,24 @@ def watch_executors(loop: asyncio.AbstractEventLoop) -> None:
 def record_jobs(jobs: Jobs) -> None:
     """Makes the current handler's executor calls register in `jobs`. Call this in the handler's context."""
     _jobs.set(jobs)
+
+
+def adopt_job(job: Future[Any]) -> asyncio.Future[object]:
+    """Makes an executor's future a job of the current handler. Returns a future with its result, or its exception.
+
+    The exception comes as a value, because asyncio cannot pass on a StopIteration.
+    """
+    jobs = _jobs.get()
+    jobs[job] = None
+    job.add_done_callback(lambda _: jobs.pop(job, None))
+
+    async def outcome() -> object:
+        await awaited(_end_of(job))
+        return job.result() if job.exception() is None else job.exception()
+
+    future = asyncio.ensure_future(outcome())
+    future.add_done_callback(lambda _: job.cancel())
+    return future
 
 
 async def until_finished(jobs: Jobs) -> None:
