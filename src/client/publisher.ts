@@ -15,15 +15,15 @@ import { noteCall, noteResultWait } from './handler-scope.ts';
 import { pollUntil, type Wait } from './long-poll-pool.ts';
 import type { PublishBatcher } from './publish-batcher.ts';
 import { type PublishCounts, type PublishManyOptions, publishAll } from './publish-many.ts';
-import type { AnyTopics, NameOf, PayloadOf, ResultOf, TopicName } from './topic-types.ts';
+import type { AnyTopics, KeyOf, NameOf, PayloadOf, ResultOf, TopicName } from './topic-types.ts';
 import { type WithUnits, withoutUnits } from './with-units.ts';
 
 export type PublishOptions = WithUnits<Omit<TaskInput, 'payload'>>;
 
 /** A task for `publishMany`: its topic, its payload, and the options of a publish. */
 export type TaskToPublish<T = AnyTopics> = {
-  [K in keyof T]: { readonly topic: NameOf<K>; readonly payload: PayloadOf<T, K> } & PublishOptions;
-}[keyof T];
+  [K in KeyOf<T>]: { readonly topic: NameOf<K>; readonly payload: PayloadOf<T, K> } & PublishOptions;
+}[KeyOf<T>];
 
 export interface ResultOptions {
   /** How long to wait, in milliseconds. A time-out does not cancel the task. Default: no limit. */

@@ -21,14 +21,18 @@ export type Topics<T> = { readonly [K in keyof T]: TopicType | StandardSchemaV1 
 // biome-ignore lint/suspicious/noExplicitAny: as with JSON.parse, code that declares no types must compile without casts
 export type Untyped = any;
 
-/** The topics of a client without types: any payload and any result for any topic. */
-export type AnyTopics = { readonly '*': { readonly payload: Untyped; readonly result: Untyped } };
+/** The topics of a client without types: any payload and any result for any topic. Any typed client fits this. */
+export type AnyTopics = Untyped;
+
+/** The topics of `T`, with `AnyTopics` spelled out. Only `any` makes `1 & T` a supertype of 0. */
+type Defined<T> = 0 extends 1 & T ? { readonly '*': { readonly payload: Untyped; readonly result: Untyped } } : T;
+export type KeyOf<T> = keyof Defined<T>;
 
 /** The topic names that a key matches: the key itself, or for `mail/*` any name that begins with `mail/`. */
 export type NameOf<K> = K extends `${infer Prefix}*` ? `${Prefix}${string}` : K & string;
 
 /** All topics that are defined. */
-export type TopicName<T> = NameOf<keyof T>;
+export type TopicName<T> = NameOf<KeyOf<T>>;
 
 /** The prefixes of a name that end with a separator: `a/*` and `a/b:*` for `a/b:c`. */
 type PrefixesOf<Name, Separator = '/' | ':' | '.' | '-' | '_', Before extends string = ''> = Separator extends string
@@ -38,7 +42,7 @@ type PrefixesOf<Name, Separator = '/' | ':' | '.' | '-' | '_', Before extends st
   : never;
 
 /** What a subscriber can ask for: a defined topic, or a prefix of defined topics. */
-export type TopicSelector<T> = TopicName<T> | PrefixesOf<keyof T> | '*';
+export type TopicSelector<T> = TopicName<T> | PrefixesOf<KeyOf<T>> | '*';
 
 /** The members of `Key` that are prefixes of the topic `N`. For example, `mail/*` covers `mail/welcome`. */
 type Covering<Key, N> = Key extends `${infer Prefix}*` ? (N extends `${Prefix}${string}` ? Key : never) : never;
@@ -50,7 +54,7 @@ type Longest<Keys, Key = Keys> = Key extends `${infer Prefix}*`
   : never;
 
 /** The definition that applies to a topic: its own, or that of its longest prefix. */
-type Definition<T, N> = N extends keyof T ? T[N] : T[Longest<Covering<keyof T, N>> & keyof T];
+type Definition<T, N, D = Defined<T>> = N extends keyof D ? D[N] : D[Longest<Covering<keyof D, N>> & keyof D];
 
 type Input<D> = D extends StandardSchemaV1
   ? StandardSchemaV1.InferInput<D>
@@ -66,7 +70,7 @@ type Result<D> = D extends { readonly result: infer R }
     : Untyped;
 
 /** The payload that a publisher gives for a topic. For a union of topics, it must fit each of them. */
-export type PayloadOf<T, N> = PayloadOfEach<T, keyof T extends '*' ? '*' : N>;
+export type PayloadOf<T, N> = PayloadOfEach<T, KeyOf<T> extends '*' ? '*' : N>;
 type PayloadOfEach<T, N> = (N extends unknown ? (payload: Input<Definition<T, N>>) => void : never) extends (
   payload: infer P,
 ) => void
@@ -84,7 +88,7 @@ export type ResultOf<T, N> = Result<Definition<T, N>>;
  * - If a key of `T` matches `N`, the union includes `N` itself.
  */
 export type Selected<T, N> =
-  | (N extends `${infer Prefix}*` ? Extract<keyof T, `${Prefix}${string}`> : never)
+  | (N extends `${infer Prefix}*` ? Extract<KeyOf<T>, `${Prefix}${string}`> : never)
   | (N extends TopicName<T> ? N : never);
 
 /** A task as the queue has it, with the types of its topic. */

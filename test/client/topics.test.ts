@@ -2,7 +2,13 @@
 import type { StandardSchemaV1 } from '@standard-schema/spec';
 import { describe, expect, expectTypeOf, it } from 'vitest';
 import { z } from 'zod';
-import { type BatchOptions, Client, defineTopics, type SubscriberOptions } from '../../src/client/index.ts';
+import {
+  type BatchOptions,
+  Client,
+  defineTopics,
+  type Publisher,
+  type SubscriberOptions,
+} from '../../src/client/index.ts';
 import { deferred } from '../../src/engine/util/deferred.ts';
 import { onBoth, untilState } from './support/queue.ts';
 
@@ -136,6 +142,21 @@ onBoth('typed topics', (it) => {
   it('are optional, also for a generic name', async ({ publisher }) => {
     const send = <N extends string>(topic: N, payload: unknown) => publisher.publish(topic, payload);
     expect(await send('t', 1)).toMatchObject({ topic: 't' });
+  });
+
+  it('let a typed client pass as an untyped one', async ({ connect }) => {
+    const typed = connect<Types>();
+    const untyped: Client = typed;
+    const publisher: Publisher = typed.publisher();
+    const { id } = await publisher.publish('other', { any: 'thing' });
+    expectTypeOf((await untyped.task('other', id)).payload).toBeAny();
+    // @ts-expect-error a task needs a topic, also without types
+    await expect(publisher.publishMany([{ payload: 1 }])).rejects.toThrow('/topic');
+    void untyped.subscriber('oth*').run((task) => {
+      expectTypeOf(task.payload).toBeAny();
+      return task.payload.any;
+    });
+    expect(await untyped.result('other', id)).toBe('thing');
   });
 
   it('need no schemas', async ({ connect }) => {
