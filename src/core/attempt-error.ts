@@ -28,6 +28,7 @@ const STATUS_PATHS = [
   ['responseCode'],
   ['$metadata', 'httpStatusCode'],
 ];
+const FRAME = /^ {4}at /m;
 const EXAMPLE = '{"name": "TypeError"}';
 
 /**
@@ -83,17 +84,25 @@ function checkText(value: unknown, path: string, length: number): string {
 export function describeFailure(thrown: unknown): { readonly reason: string; readonly error?: AttemptError } {
   const message = read(thrown, 'message');
   const stack = read(thrown, 'stack');
-  if (typeof message !== 'string' || typeof stack !== 'string') {
-    const reason = cut(textOfError(thrown), REASON_CHARACTERS);
-    // Some libraries throw plain objects, such as `{ code, message }`.
-    return typeof message === 'string' ? { reason, error: checkAttemptError(kindOf(thrown), '/error') } : { reason };
-  }
+  if (typeof message !== 'string') return { reason: cut(textOfError(thrown), REASON_CHARACTERS) };
   const causes = causesOf(thrown).map((cause) => ({ ...kindOf(cause), message: messageOf(cause) }));
-  // Drops the message that V8 puts above the frames. A long message would use up the stack's size limit.
-  const frames = stack.slice(Math.max(0, stack.search(/^ {4}at /m)));
+  // Some libraries throw plain objects, such as `{ code, message }`.
+  if (typeof stack !== 'string') {
+    const error = checkAttemptError({ ...kindOf(thrown), causes }, '/error');
+    return { reason: cut(textOfError(thrown), REASON_CHARACTERS), error };
+  }
+  const frames = framesOf(stack, message);
   const error = checkAttemptError({ ...kindOf(thrown), stack: frames, causes }, '/error');
   const reason = message || causes.find((cause) => cause.message !== '')?.message || error.name;
   return { reason: cut(reason, REASON_CHARACTERS), error };
+}
+
+/** Drops the message that V8 puts above the frames. A long message would use up the stack's size limit. */
+function framesOf(stack: string, message: string): string {
+  // The message may quote the frames of another error, such as that of a child process.
+  const rest =
+    FRAME.test(message) && stack.includes(message) ? stack.slice(stack.indexOf(message) + message.length) : stack;
+  return rest.slice(Math.max(0, rest.search(FRAME)));
 }
 
 /** Collects an error's nested `cause` and `errors`, breadth first. Stops once it has `ATTEMPT_ERROR.causes` of them. */

@@ -47,6 +47,16 @@ test('a plain object with a message keeps its name and code', () => {
   expect(error).toEqual({ name: 'PostgrestError', code: '23505' });
 });
 
+test('a plain object with a message keeps its cause', () => {
+  const { error } = describeFailure({ message: 'query failed', cause: new RangeError('too deep') });
+  expect(error?.causes).toEqual([{ name: 'RangeError', message: 'too deep' }]);
+});
+
+test('frames that the message quotes do not replace the stack', () => {
+  const { error } = describeFailure(new Error(`child failed\n${'    at child (child.js:1:1)\n'.repeat(1_000)}`));
+  expect(error?.stack).toMatch(/^ {4}at .*attempt-error\.test\.ts/);
+});
+
 test('a reason has no lone surrogate, which a restart would change', () => {
   expect(describeFailure(new Error('\ud83d and 😀')).reason).toBe('\ufffd and 😀');
 });
