@@ -58,7 +58,7 @@ export const KEYSPACE_MUTANTS: readonly Mutant[] = [
   onKeyspace(
     'journals-kept',
     'the journals of former servers are never deleted',
-    'if (!hasLeft && clock.now() - last < KEEP_JOURNAL_MS) continue;',
+    'if (!hasLeft && clock.now() - last < keepMs) continue;',
     'continue;',
     { seeds: 100 },
   ),
@@ -246,9 +246,9 @@ export const KEYSPACE_MUTANTS: readonly Mutant[] = [
   onKeyspace(
     'schedule-dies',
     'a schedule stops for good if its topic has no owner at a firing',
-    'const results = await enqueuing.catch(',
+    'const answers = await enqueuing.catch(',
     `if (await enqueuing.then(() => false, (error) => (error.cause ?? error).code === 'not-owner')) return;
-    const results = await enqueuing.catch(`,
+    const answers = await enqueuing.catch(`,
   ),
   onKeyspace(
     'late-write-applied',
