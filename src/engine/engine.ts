@@ -19,6 +19,7 @@ import type { Queue } from '../api/queue.ts';
 import type { CheckedLease } from '../api/validate.ts';
 import { MAX_PAYLOAD_BYTES } from '../core/bounds.ts';
 import { QueueError } from '../core/errors.ts';
+import { FairSemaphore } from '../core/fair-semaphore.ts';
 import { KNOBS } from '../core/knobs.ts';
 import { FencedError, type Store, StoreDamagedError, StoreUnavailableError } from '../storage/store.ts';
 import { shardOfRow, type Table } from '../storage/tables.ts';
@@ -136,6 +137,8 @@ export class Engine {
   readonly writeAhead: ContentWriteAhead;
   readonly memory: MemoryBudget;
   readonly purges = new RunningPurges();
+  /** Gives turns to the enqueues that wait for memory. See `commands/backpressure.ts`. */
+  readonly backpressure = new FairSemaphore(1);
   readonly leases = new LeaseIndex();
   /** The lease calls that wait at this server only for tasks of its peers. The list of workers shows them. */
   readonly waitingForPeers = new Set<CheckedLease>();

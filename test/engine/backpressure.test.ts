@@ -28,6 +28,32 @@ test.each(['enqueue', 'enqueueMany'])('%s waits while topics with due work overf
   expect(queue.status().enqueued).toBe(600);
 });
 
+test("Q10: another tenant's enqueue passes the calls that overfill the memory", async () => {
+  let lead = 0;
+  const server: Server = new Server();
+  const queue = await server.start({ topicBytes: 256 * 1024, now: () => server.clock.now + lead++ });
+  const [readRange, promoting] = [server.store.readRange.bind(server.store), deferred<void>()];
+  server.store.readRange = async (table, ...rest) => {
+    if (table === 'delayed') await promoting.promise;
+    return readRange(table, ...rest);
+  };
+  const flood = (call: number) =>
+    queue.enqueueMany(namesOf(`evil/${call}.`, 20).map((topic) => ({ topic, payload: 1, delayMs: 1 })));
+  const waiting: Promise<unknown>[] = [];
+  const onFlooded = vi.fn();
+  for (let call = 0; call < 50; call++) {
+    waiting.push(flood(call).then(onFlooded));
+    await server.pass(1);
+  }
+  const onServed = vi.fn();
+  void queue.enqueue('good/a', { payload: 1 }).then(onServed);
+  for (let turn = 0; turn < 50; turn++) await server.pass(1);
+  expect(onServed).toHaveBeenCalled();
+  expect(onFlooded.mock.calls.length).toBeLessThan(25);
+  promoting.resolve();
+  while (onFlooded.mock.calls.length < 50) await Promise.race([server.pass(10), Promise.all(waiting)]);
+});
+
 test('a server that refuses all calls behind a stalled commit is not ready, although its store answers', async () => {
   const [server, stall] = [new Server(), deferred<void>()];
   const store = server.openStore({ shards: 2 });

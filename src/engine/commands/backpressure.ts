@@ -1,29 +1,40 @@
 /**
  * Backpressure on publishers while topics overfill the memory (Q10). A topic with due work cannot be evicted. Tasks
  * with a short delay or time to live can create such topics faster than the services clear them.
+ *
+ * The tenant that has filled the memory would also take all room that becomes free. So the waiting calls take turns by
+ * their prefixes, and each turn admits one topic. Another tenant's small call then waits only for a few turns.
  */
 import { QueueError } from '../../core/errors.ts';
 import { pause } from '../../core/runtime.ts';
 import type { Engine } from '../engine.ts';
 
-const POLL_MS = 50;
+/** The least time between two turns. So at most 100 topics a second enter an overfull memory. */
+const TURN_MS = 10;
 const LONGEST_WAIT_MS = 5_000;
 
 /**
- * Waits until the memory has room for more topics, unless all of `names` are resident. Call it before the first
- * decision, so that the waiting call keeps no topic from being evicted.
+ * Waits until the memory has room for more topics, or the call has had one turn for each of `names` that is not
+ * resident. Call it before the first decision, so that the waiting call keeps no topic from being evicted.
  * @throws QueueError `busy`; the errors of a commit
  */
 export async function untilRoomFor(engine: Engine, names: readonly string[]): Promise<void> {
-  const { state, memory, commits, env, steps } = engine;
+  const { state, memory, commits, env, steps, backpressure } = engine;
   const deadline = env.monotonic() + LONGEST_WAIT_MS;
-  while (memory.isOverfull(true) && !names.every((name) => state.topics.has(name))) {
+  const freeMemory = async (): Promise<void> => {
+    if (!memory.isOverfull(true)) return;
     if (engine.scheduler.waiters.isStopped) throw new QueueError('shutting-down');
     if (env.monotonic() > deadline)
       throw new QueueError('busy', 'Topics with due work fill the memory of the server; try again in a moment');
-    // Starts a commit to free memory, because eviction runs only after commits.
+    // Starts a commit, because eviction runs only after commits.
     await commits.join();
-    if (memory.isOverfull(true)) await pause(env, POLL_MS);
+    if (memory.isOverfull(true)) await pause(env, TURN_MS);
+  };
+  for (let turns = 0; memory.isOverfull(true); turns++) {
+    const missing = [...new Set(names)].filter((name) => !state.topics.has(name));
+    // Ignores the turns at the hard limit, which the memory reaches if the services make no progress at all.
+    if (missing.length <= (memory.isOverfull() ? 0 : turns)) return;
+    await backpressure.run(missing[0]!, freeMemory);
     // Resumes the waiting calls one by one. Together they would stall the server, and overfill the memory further.
     await steps.turn();
   }
