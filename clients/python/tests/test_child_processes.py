@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import importlib
 import os
 import signal
 import subprocess
@@ -97,6 +98,27 @@ def test_children_end_with_a_worker_that_is_killed(client: Client, server: Serve
         pids = eventually(lambda: client.task(topic, id).progress)
         worker.process.kill()
         eventually(lambda: not any(map(is_alive, pids)))
+
+
+STARTS_A_HELPER = """
+import multiprocessing, subprocess, sys
+if multiprocessing.parent_process():
+    helper = subprocess.Popen([sys.executable, "-c", "import time; time.sleep(1000)"])
+
+def handle(task):
+    return helper.pid
+"""
+
+
+def test_a_program_that_the_handlers_module_starts_ends_with_the_child(
+    client: Client, topic: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (tmp_path / "starts_a_helper.py").write_text(STARTS_A_HELPER)
+    monkeypatch.syspath_prepend(tmp_path)  # pyright: ignore[reportUnknownMemberType]
+    module = importlib.import_module("starts_a_helper")
+    with in_background(client, client.subscriber(topic).run_in_processes, module.handle):
+        helper = client.publisher().publish(topic, None).result(PATIENCE)
+    eventually(lambda: not is_alive(helper))
 
 
 def test_an_asyncio_program_has_child_processes_too(server: Server, topic: str) -> None:

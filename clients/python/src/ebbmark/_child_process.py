@@ -229,17 +229,18 @@ class _RemoteSettler:
 
 
 def _serve(pipe: _Pipe) -> None:
-    pipe.send(None)
-    handler: Callable[[Task[Any]], object] = pipe.recv()
     if sys.platform != "win32":
         # Starts a new session, and with it a process group. A group in the terminal's session would be a background
         # job, which the terminal stops when a program such as ffmpeg uses stdin.
         os.setsid()
+    _die_with_parent()
+    # Imports the handler's module only now, so that the programs that it starts belong to the group.
+    pipe.send(None)
+    handler: Callable[[Task[Any]], object] = pipe.recv()
     # Ignores the signals that a terminal or systemd sends to all processes. The parent decides when the child ends.
     for number in (signal.SIGINT, signal.SIGTERM):
         signal.signal(number, lambda _number, _frame: None)
     reset_sigterm_in_forks(lambda: True)
-    _die_with_parent()
     # Closes the pipe on the way out, so the parent kills this process even if a handler's thread blocks its exit.
     with contextlib.suppress(EOFError, ConnectionError), contextlib.closing(pipe):
         while True:
