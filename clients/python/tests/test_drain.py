@@ -55,6 +55,56 @@ def test_a_drain_runs_the_task_whose_result_a_handler_waits_for(client: Client, 
     assert [task["state"] for task in server.tasks(f"{topic}/unwanted")] == ["ready"]
 
 
+def test_another_worker_runs_the_tasks_that_a_handler_awaits(client: Client, server: Server, topic: str) -> None:
+    together = threading.Barrier(3, timeout=PATIENCE)
+
+    def parent(_: Task) -> object:
+        client.start_draining(timeout=2 * PATIENCE)
+        eventually(lambda: client._use()._slots == 1)  # The idle slots of the other worker have ended.
+        children = [client.publisher().publish(f"{topic}/child", number, max_attempts=1) for number in (1, 2, 3, 4)]
+        return [child.result() for child in children]
+
+    def child(task: Task) -> object:
+        if task.payload > 1:
+            together.wait()
+        return task.payload
+
+    with ThreadPoolExecutor() as pool:
+        worker = pool.submit(client.subscriber(f"{topic}/child").run, child, 4)
+        eventually(lambda: client._use()._slots == 4)
+        client.publisher().publish(f"{topic}/parent", None)
+        client.subscriber(f"{topic}/parent").run(parent)
+        worker.result(PATIENCE)
+    assert [task.get("result") for task in server.tasks(f"{topic}/parent")] == [[1, 2, 3, 4]]
+
+
+def test_a_drain_ends_a_worker_that_a_handler_has_started(client: Client, server: Server, topic: str) -> None:
+    def handle(_: Task) -> None:
+        client.subscriber(f"{topic}/inner").run(lambda _: client.start_draining())
+
+    for name in ("outer", "inner"):
+        client.publisher().publish(f"{topic}/{name}", None)
+    client.subscriber(f"{topic}/outer").run(handle)
+    assert [task["state"] for task in server.tasks(f"{topic}/outer")] == ["done"]
+
+
+@pytest.mark.parametrize("call", ["result", "drained"])
+def test_the_end_of_an_attempt_ends_the_waits_of_its_handler(client: Client, topic: str, call: str) -> None:
+    child = client.publisher().publish(f"{topic}/child", None)
+    codes: list[str] = []
+
+    def handle(_: Task) -> None:
+        try:
+            child.result() if call == "result" else client.drained(child.topic)
+        except AttemptEndedError as error:
+            codes.append(error.code)
+        client.start_draining()
+
+    client.publisher().publish(f"{topic}/parent", None)
+    client.subscriber(f"{topic}/parent", max_run=0.3).run(handle)
+    assert codes == ["timed-out"]
+
+
 def test_a_waiting_worker_ends_at_once(client: Client, topic: str) -> None:
     ended = threading.Event()
 

@@ -62,7 +62,10 @@ async def run_in_tasks(worker: Worker, handler: BatchHandler) -> None:
             for slot in slots:
                 start(slot)
             cancel_handlers()  # A settlement can leave a batch with only aborted tasks.
-            await asyncio.wait(running, timeout=TICK_SECONDS, return_when=asyncio.FIRST_COMPLETED)
+            if running:
+                await asyncio.wait(running, timeout=TICK_SECONDS, return_when=asyncio.FIRST_COMPLETED)
+            else:
+                await asyncio.sleep(TICK_SECONDS)
     except (Exception, asyncio.CancelledError):
         await stop()
         if running:

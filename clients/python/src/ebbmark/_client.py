@@ -19,7 +19,7 @@ from ._publishing import BulkPublish, NewTask, PublishOptions, PublishSummary, p
 from ._task import Task
 from ._thread_slots import run_in_threads
 from ._topic import AnyTopic, Payload, Result, Topic, as_topic
-from ._worker import calling_queue
+from ._worker import calling_queue, wait_unless_abandoned
 from .models import TaskInfo
 
 if TYPE_CHECKING:
@@ -65,7 +65,7 @@ class Client(base.BaseClient, Operations):
 
     def result(self, topic: str | Topic[Any, Result], id: str, timeout: Duration | None = None) -> Result:
         """Like `PublishedTask.result`, for a task that any process has published."""
-        result: Result = from_json(as_topic(topic).result, wait_or_cancel(self._result(topic, id, timeout)))
+        result: Result = from_json(as_topic(topic).result, wait_unless_abandoned(self._result(topic, id, timeout)))
         return result
 
     def task_by_message_id(self, topic: AnyTopic, message_id: str) -> TaskInfo:
@@ -74,7 +74,7 @@ class Client(base.BaseClient, Operations):
 
     def drained(self, topic: AnyTopic, timeout: Duration | None = None) -> bool:
         """Waits until a topic or a prefix has no ready, delayed or leased tasks. Returns False after the time-out."""
-        return wait_or_cancel(self._drained(topic, timeout))
+        return wait_unless_abandoned(self._drained(topic, timeout))
 
     def drain(self, timeout: Duration | None = base.DRAIN_SECONDS) -> None:
         """Starts draining, waits for running tasks and calls, and closes the client. See `start_draining`.
@@ -89,8 +89,11 @@ class Client(base.BaseClient, Operations):
             wait_for(future)
 
     def _call(self, call: Call, output: type[T]) -> T:
-        with nullcontext() if call.wait else calling_queue():
-            return wait_or_cancel(self._start(lambda calls: calls.perform(call, output)))
+        answer = self._start(lambda calls: calls.perform(call, output))
+        if call.wait:
+            return wait_unless_abandoned(answer)
+        with calling_queue():
+            return wait_or_cancel(answer)
 
     def __enter__(self) -> Self:
         return self
@@ -105,8 +108,9 @@ class PublishedTask(base.BasePublishedTask, Generic[Result]):
 
         Raises TaskFailedError if the task is dead, expired or cancelled.
         Raises ResultTimeoutError after `timeout` seconds.
+        In a handler, raises AttemptEndedError once the handler's own attempt has ended.
         """
-        value = wait_or_cancel(self._client._result(self._topic, self.id, timeout))
+        value = wait_unless_abandoned(self._client._result(self._topic, self.id, timeout))
         result: Result = from_json(self._topic.result, value)
         return result
 

@@ -94,6 +94,8 @@ class Leasing(LeaseExtender):
         self._give_back_timer: asyncio.TimerHandle | None = None
         self._polling = asyncio.Lock()
         self._is_due = False
+        self.finds_awaited = False
+        """Whether the last call of `take_awaited` got a task."""
         self.is_shut_down = False
         self.ended: Future[None] = signal_safe(Future())
         """Done once `shut_down` or `close` has aborted the open tasks."""
@@ -143,7 +145,8 @@ class Leasing(LeaseExtender):
             leases = await self._request(encode_fields(topics=topics) + self._common_fields, most)
         except Exception as failure:
             log.warning("failed to lease tasks: %s; will retry", failure)
-            raise ClientDrainingError from None
+            leases = []
+        self.finds_awaited = bool(leases)
         if leases and not (self.is_shut_down or self.core.is_closed):
             return leases
         for lease in leases:

@@ -2,17 +2,20 @@
 
 from __future__ import annotations
 
+import math
 import threading
 import time
 import weakref
 from collections.abc import Generator, Sequence
 from concurrent.futures import Future
-from contextlib import contextmanager
+from concurrent.futures import TimeoutError as FutureTimeoutError
+from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 from ._batcher import answer_to_come
+from ._engine import check_wait, wait_for
 from ._errors import AttemptEndedError, count_in
 from ._executor_jobs import Jobs, fill_an_executor
 from ._forks import reset_sigterm_in_forks
@@ -25,6 +28,8 @@ from ._task import BaseTask
 
 if TYPE_CHECKING:
     from ._base import BaseSubscriber
+
+T = TypeVar("T")
 
 TICK_SECONDS = 0.25
 GRACE_SECONDS = 1.0
@@ -69,6 +74,23 @@ def is_abandoned(tasks: Sequence[BaseTask[Any]]) -> bool:
 
 
 _handler_slot: ContextVar[Slot | None] = ContextVar("ebbmark_slot", default=None)
+_handler_tasks: ContextVar[Sequence[BaseTask[Any]]] = ContextVar("ebbmark_tasks", default=())
+"""The tasks of the calling handler. Its slot may have newer ones, if this code has outlived the handler."""
+
+
+def wait_unless_abandoned(wait: Future[T]) -> T:
+    """Like `wait_or_cancel`, but in a handler it raises the signal's reason once the attempt has ended."""
+    tasks = _handler_tasks.get()
+    try:
+        check_wait()
+        while tasks and not wait.done():
+            if is_abandoned(tasks):
+                next(task for task in tasks if task.signal.aborted).signal.raise_if_aborted()
+            with suppress(FutureTimeoutError):
+                wait_for(wait, TICK_SECONDS)
+        return wait_for(wait)
+    finally:
+        wait.cancel()
 
 
 @contextmanager
@@ -105,6 +127,8 @@ class Worker:
         self._lock = threading.Lock()
         self._error: BaseException | None = None
         self._supervised_at: float | None = None
+        self._probed_at = -math.inf
+        self._is_in_handler = subscriber._client in handling.get()
         _workers.add(self)
 
     def health(self) -> Health:
@@ -144,9 +168,10 @@ class Worker:
         return batch
 
     def enter_handler(self, slot: Slot) -> None:
-        """Records the handler's client and slot in context variables. Call this in the handler's own context."""
+        """Records the handler's client, slot and tasks in context variables. Call this in the handler's own context."""
         handling.set((*handling.get(), self.subscriber._client))
         _handler_slot.set(slot)
+        _handler_tasks.set(slot.tasks)
 
     def leave_handler(self, slot: Slot) -> None:
         with self._lock:
@@ -166,6 +191,7 @@ class Worker:
         if self._supervised_at is None:
             self._engine.submit(self._watch)
         self._supervised_at = time.monotonic()
+        may_be_needed = self.leasing.is_stopped and self._may_be_needed()
         with self._lock:
             if self._error is not None:
                 self.subscriber._client._failed_topics |= self.subscriber._topics
@@ -176,15 +202,33 @@ class Worker:
             active = len(self._slots) - hung
             free = self._concurrency - active if hung < self._concurrency + _SPARE_SLOTS else 0
             if self.leasing.is_stopped:
-                if not active:
+                if not active and not may_be_needed:
                     return None
-                # Adds a slot during a drain only if a handler awaits a task that this worker may have to run itself.
-                free = min(free, 1 if self.leasing.awaited_topics() else 0)
+                free = self._slots_for_awaited(free)
             added = [Slot() for _ in range(free)]
             if added:
                 self._slots = [*self._slots, *added]
                 self._engine.submit(self.leasing.core.count_slots, len(added))
             return added
+
+    def _may_be_needed(self) -> bool:
+        """Whether a handler of this client still runs, and so may come to await a task of this worker's topics."""
+        # A handler that has called this `run` would wait for itself.
+        if self._is_in_handler or self.leasing.is_shut_down or self.leasing.core.is_closed:
+            return False
+        workers = self.subscriber._client._live_workers()
+        return any(worker.health().running for worker in workers if not worker.leasing.is_shut_down)
+
+    def _slots_for_awaited(self, free: int) -> int:
+        """Returns how many slots to add during a drain: all while awaited tasks come, or else one in each tick."""
+        if not free or not self.leasing.awaited_topics():
+            return 0
+        if self.leasing.finds_awaited:
+            return free
+        if time.monotonic() - self._probed_at < TICK_SECONDS:
+            return 0
+        self._probed_at = time.monotonic()
+        return 1
 
     def _watch(self) -> None:
         """Finds hung handlers in place of a supervisor that is blocked. Runs on the engine's thread."""
