@@ -84,15 +84,17 @@ function checkText(value: unknown, path: string, length: number): string {
 export function describeFailure(thrown: unknown): { readonly reason: string; readonly error?: AttemptError } {
   const message = read(thrown, 'message');
   const stack = read(thrown, 'stack');
-  if (typeof message !== 'string') return { reason: cut(textOfError(thrown), REASON_CHARACTERS) };
+  const kind = kindOf(thrown);
+  if (typeof message !== 'string' && kind.code === undefined && kind.status === undefined)
+    return { reason: cut(textOfError(thrown), REASON_CHARACTERS) };
   const causes = causesOf(thrown).map((cause) => ({ ...kindOf(cause), message: messageOf(cause) }));
-  // Some libraries throw plain objects, such as `{ code, message }`.
-  if (typeof stack !== 'string') {
-    const error = checkAttemptError({ ...kindOf(thrown), causes }, '/error');
+  // Some libraries throw other objects, such as `{ code, message }` or a `Response`.
+  if (typeof message !== 'string' || typeof stack !== 'string') {
+    const error = checkAttemptError({ ...kind, causes }, '/error');
     return { reason: cut(textOfError(thrown), REASON_CHARACTERS), error };
   }
   const frames = framesOf(stack, message);
-  const error = checkAttemptError({ ...kindOf(thrown), stack: frames, causes }, '/error');
+  const error = checkAttemptError({ ...kind, stack: frames, causes }, '/error');
   const reason = message || causes.find((cause) => cause.message !== '')?.message || error.name;
   return { reason: cut(reason, REASON_CHARACTERS), error };
 }

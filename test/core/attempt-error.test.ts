@@ -52,6 +52,10 @@ test('a plain object with a message keeps its cause', () => {
   expect(error?.causes).toEqual([{ name: 'RangeError', message: 'too deep' }]);
 });
 
+test('a thrown Response keeps its class and status', () => {
+  expect(describeFailure(new Response('', { status: 503 })).error).toEqual({ name: 'Response', status: 503 });
+});
+
 test('frames that the message quotes do not replace the stack', () => {
   const { error } = describeFailure(new Error(`child failed\n${'    at child (child.js:1:1)\n'.repeat(1_000)}`));
   expect(error?.stack).toMatch(/^ {4}at .*attempt-error\.test\.ts/);
