@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import importlib
 import os
 import signal
 import subprocess
@@ -101,23 +100,28 @@ def test_children_end_with_a_worker_that_is_killed(client: Client, server: Serve
 
 
 STARTS_A_HELPER = """
-import multiprocessing, subprocess, sys
-if multiprocessing.parent_process():
-    helper = subprocess.Popen([sys.executable, "-c", "import time; time.sleep(1000)"])
+import subprocess, sys
+from ebbmark import Client
 
 def handle(task):
     return helper.pid
+
+if __name__ == "__main__":
+    Client(sys.argv[1]).subscriber(sys.argv[2]).run_in_processes(handle)
+else:
+    helper = subprocess.Popen([sys.executable, "-c", "import time; time.sleep(1000)"])
 """
 
 
-def test_a_program_that_the_handlers_module_starts_ends_with_the_child(
-    client: Client, topic: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+def test_a_program_that_the_imports_of_a_child_start_ends_with_it(
+    client: Client, server: Server, topic: str, tmp_path: Path
 ) -> None:
-    (tmp_path / "starts_a_helper.py").write_text(STARTS_A_HELPER)
-    monkeypatch.syspath_prepend(tmp_path)  # pyright: ignore[reportUnknownMemberType]
-    module = importlib.import_module("starts_a_helper")
-    with in_background(client, client.subscriber(topic).run_in_processes, module.handle):
-        helper = client.publisher().publish(topic, None).result(PATIENCE)
+    (tmp_path / "worker.py").write_text(STARTS_A_HELPER)
+    with subprocess.Popen([sys.executable, "worker.py", server.url, topic], cwd=tmp_path) as worker:
+        try:
+            helper = client.publisher().publish(topic, None).result(PATIENCE)
+        finally:
+            worker.kill()
     eventually(lambda: not is_alive(helper))
 
 

@@ -59,6 +59,23 @@ class _Pipe(Protocol):
     def close(self) -> None: ...
 
 
+class _DetachingName(str):
+    """A process name that starts a new session, and with it a process group, when the child unpickles it.
+
+    `multiprocessing` has no hook that runs before the child imports the main script, but it sends the name first. So
+    the programs that those imports start belong to the group too. A group in the terminal's session would be a
+    background job, which the terminal stops when a program such as ffmpeg uses stdin.
+    """
+
+    __slots__ = ()
+
+    def __reduce__(self) -> tuple[Callable[[str], object], tuple[str]]:
+        name = repr(str(self))
+        # Sends source code, because the child cannot import this module yet. It unpickles the name twice.
+        detach = f"(lambda os: os.getsid(0) != os.getpid() and os.setsid() or {name})(__import__('os'))"
+        return eval, (name if sys.platform == "win32" else detach,)
+
+
 def check_importable(handler: object) -> None:
     try:
         pickle.dumps(handler)
@@ -105,9 +122,10 @@ class ChildProcess:
             # Spawns, because a fork would copy the locks that other threads hold.
             context = multiprocessing.get_context("spawn")
             pipe, childs_end = context.Pipe()
-            process = context.Process(target=_serve, args=(childs_end,), name="ebbmark-handler")
+            process = context.Process(target=_serve, args=(childs_end,), name=_DetachingName("ebbmark-handler"))
             _restore_main_file()
             process.start()
+            process.name = str(process.name)  # A copy of the name must not detach this process.
             childs_end.close()
             self._child = (process, pipe)
             reason_to_kill = partial(self._reason_to_end_start, time.monotonic())
@@ -229,18 +247,13 @@ class _RemoteSettler:
 
 
 def _serve(pipe: _Pipe) -> None:
-    if sys.platform != "win32":
-        # Starts a new session, and with it a process group. A group in the terminal's session would be a background
-        # job, which the terminal stops when a program such as ffmpeg uses stdin.
-        os.setsid()
-    _die_with_parent()
-    # Imports the handler's module only now, so that the programs that it starts belong to the group.
     pipe.send(None)
     handler: Callable[[Task[Any]], object] = pipe.recv()
     # Ignores the signals that a terminal or systemd sends to all processes. The parent decides when the child ends.
     for number in (signal.SIGINT, signal.SIGTERM):
         signal.signal(number, lambda _number, _frame: None)
     reset_sigterm_in_forks(lambda: True)
+    _die_with_parent()
     # Closes the pipe on the way out, so the parent kills this process even if a handler's thread blocks its exit.
     with contextlib.suppress(EOFError, ConnectionError), contextlib.closing(pipe):
         while True:
