@@ -35,10 +35,11 @@ import {
   KEY_PREFIXES,
   KEY_RATE,
   KEYS,
+  PREFIX_DEPTH,
 } from '../core/bounds.ts';
 import { invalid, QueueError } from '../core/errors.ts';
 import { checkFields } from '../core/fields.ts';
-import { checkSelector, checkTopic, isWellFormed, utf8Bytes } from '../core/names.ts';
+import { checkTopic, hasSums, isWellFormed, utf8Bytes } from '../core/names.ts';
 import { integer, optionalInteger } from '../core/numbers.ts';
 import { type Environment, within } from './environment.ts';
 import type { Args, Output } from './operations/index.ts';
@@ -382,9 +383,14 @@ function checkPrefixes(prefixes: readonly string[]): readonly string[] {
   return minimalPrefixes(prefixes.map((prefix, index) => checkPrefix(prefix, `/prefixes/${index}`)));
 }
 
-/** Validates one prefix of a key. It must not be empty: a key for all topics leaves out `prefixes`. */
-const checkPrefix = (prefix: string, path: string): string =>
-  prefix === '' ? checkTopic(prefix, path) : checkSelector(`${prefix}*`, path).text;
+/**
+ * Validates one prefix of a key. It must end with a slash, because tenants take turns by the parts of a name between
+ * slashes (`FairLine`). A key for `shop-` would get a tenant's turn for each of `shop-1/`, `shop-2/` and so on (Q10).
+ */
+function checkPrefix(prefix: string, path: string): string {
+  if (hasSums(checkTopic(prefix, path))) return prefix;
+  throw invalid(path, prefix, `a prefix that ends with a slash, and has at most ${PREFIX_DEPTH} slashes`, '"mail/"');
+}
 
 function checkRate(rate: NonNullable<KeyInput['rate']>): NonNullable<ApiKey['rate']> {
   const example = '{"perSecond": 100, "burst": 200}';

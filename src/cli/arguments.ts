@@ -40,18 +40,16 @@ export function topicName(text: string): string {
   return fault === null ? text : refuse(fault, 'mail/welcome');
 }
 
-/** The start of topic names. `.` and `..` are not names, but `.well-known` is one. */
-const nameStart = (text: string): string => (text === '.' || text === '..' ? text : topicName(text));
-
 /** A topic, or a prefix that ends with `*`. */
 export function topicSelector(text: string): string {
   if (!text.endsWith('*')) return topicName(text);
-  if (text !== '*') nameStart(text.slice(0, -1));
+  // `.` and `..` are not names, but `.well-known` is one.
+  if (!['*', '.*', '..*'].includes(text)) topicName(text.slice(0, -1));
   return text;
 }
 
 /** Parses a topic prefix. It removes a trailing `*`, which users may copy from the output of other commands. */
-export const topicPrefix = (text: string): string => nameStart(text.length > 1 ? text.replace(/\*$/, '') : text);
+export const topicPrefix = (text: string): string => topicName(text.replace(/\/\*$/, '/'));
 
 /** Parses the prefix that filters a list. It removes a trailing `*`, which would be taken literally and never match. */
 export const prefixFilter = (text: string): string => text.replace(/\*$/, '');

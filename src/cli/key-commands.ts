@@ -30,7 +30,7 @@ export function addKeyCommands(program: Command, env: Environment): void {
     )
     .option(
       '--prefix <text>',
-      'Only topics whose names begin with this, such as mail/. Repeat it for more (default: all topics).',
+      'Only topics whose names begin with this. It must end with a slash, as mail/ does. Repeat it for more (default: all topics).',
       several(topicPrefix),
     )
     .option('--expires <time>', 'How long the key is valid, such as 90d (default: until it is revoked).', durationMs)

@@ -444,9 +444,12 @@ describe('the whole API', () => {
   it.each(['.', '..'])('takes %s as the start of topic names', async (start) => {
     await json(['enqueue', `${start}hidden`, '1']);
     expect(await json(['lease', `${start}*`])).toMatchObject({ tasks: [{ topic: `${start}hidden` }] });
+  });
+
+  it('refuses a key whose prefix does not end with a slash', async () => {
     const store = await storeWith([]);
-    const key = await runHere(words(`keys create dots --role admin --prefix ${start} --json --store ${store}`));
-    expect(key).toMatchObject({ code: 0, err: '' });
+    const refused = await runHere(words(`keys create shop --role admin --prefix shop- --store ${store}`));
+    expect(refused).toMatchObject(failed(2, 'ends with a slash'));
   });
 
   it('says that a redrive takes ids for one topic only', async () => {

@@ -53,7 +53,7 @@ it('a key of the environment, or of a file, is shown where none is given', async
   vi.unstubAllEnvs();
   vi.stubEnv('EBBMARK_KEY', key);
   await connect().publisher().publish('a', 1);
-  const other = await server.newKey({ prefixes: ['b'] });
+  const other = await server.newKey({ prefixes: ['b/'] });
   await expect(connect({ key: other.key }).publisher().publish('a', 1)).rejects.toMatchObject({ code: 'forbidden' });
 });
 

@@ -193,12 +193,12 @@ it('a key cannot pile up calls by closing their connections', async () => {
 });
 
 it.each([
-  ['DELETE /v1/topics/t', 'purge', 16],
-  ['GET /v1/topics/t', 'topic', 32],
-  ['GET /v1/topics/t/tasks', 'tasks', 32],
-  ['GET /v1/topics/t/tasks?messageId=m', 'taskByMessageId', 32],
+  ['DELETE /v1/topics/t%2F1', 'purge', 16],
+  ['GET /v1/topics/t%2F1', 'topic', 32],
+  ['GET /v1/topics/t%2F1/tasks', 'tasks', 32],
+  ['GET /v1/topics/t%2F1/tasks?messageId=m', 'taskByMessageId', 32],
 ])('%s waits for a slot of its key only until its client disconnects', async (line, operation, slots) => {
-  const { hanging, finish, listTopics } = await abandonCalls(line, operation, ['t']);
+  const { hanging, finish, listTopics } = await abandonCalls(line, operation, ['t/']);
   expect((await listTopics()).status).toBe(200);
   finish();
   await listTopics();

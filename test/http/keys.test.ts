@@ -133,8 +133,9 @@ describe('a key that is revoked while its call waits', () => {
 
 describe('a key for some topics', () => {
   it('leases only from its own topics, whatever it asks for', async () => {
-    const { key } = await server.newKey({ prefixes: ['l/a', 'l/b/'] });
-    for (const topic of ['l/a', 'l/ab', 'l/b', 'l/b/1', 'l/c']) await server.queue.enqueue(topic, { payload: topic });
+    const { key } = await server.newKey({ prefixes: ['l/a/', 'l/b/'] });
+    for (const topic of ['l/a/', 'l/a/b', 'l/ab', 'l/b', 'l/b/1', 'l/c'])
+      await server.queue.enqueue(topic, { payload: topic });
     const ask = async (topics?: readonly string[]) => {
       const { json } = await send('POST', '/v1/leases', key, { max: 100, ...(topics && { topics }) });
       const names: string[] = json.tasks.map(({ topic }: { topic: string }) => topic);
@@ -142,18 +143,18 @@ describe('a key for some topics', () => {
       await send('POST', '/v1/leases/settle', key, { release });
       return names.sort();
     };
-    expect(await ask()).toEqual(['l/a', 'l/ab', 'l/b/1']);
-    expect(await ask(['*'])).toEqual(['l/a', 'l/ab', 'l/b/1']);
-    expect(await ask(['l/*', 'l/c'])).toEqual(['l/a', 'l/ab', 'l/b/1']);
+    expect(await ask()).toEqual(['l/a/', 'l/a/b', 'l/b/1']);
+    expect(await ask(['*'])).toEqual(['l/a/', 'l/a/b', 'l/b/1']);
+    expect(await ask(['l/*', 'l/c'])).toEqual(['l/a/', 'l/a/b', 'l/b/1']);
     expect(await ask(['l/b*'])).toEqual(['l/b/1']);
-    expect(await ask(['l/ab', 'l/c', 'l/b'])).toEqual(['l/ab']);
+    expect(await ask(['l/a/b', 'l/c', 'l/b'])).toEqual(['l/a/b']);
   });
 
   it('is refused at once if a lease call names none of its topics', async () => {
-    const { key } = await server.newKey({ prefixes: ['l/a', 'l/b/'] });
+    const { key } = await server.newKey({ prefixes: ['l/a/', 'l/b/'] });
     const answer = await send('POST', '/v1/leases', key, { topics: ['l/c', 'm*'], waitMs: 60_000 });
     expectProblem(answer, 403, 'forbidden');
-    expect(answer.json.detail).toMatch(/begin with "l\/a" or "l\/b\/", and none of \["l\/c","m\*"\] does/);
+    expect(answer.json.detail).toMatch(/begin with "l\/a\/" or "l\/b\/", and none of \["l\/c","m\*"\] does/);
   });
 
   it('is woken only by its own topics', async () => {
@@ -206,8 +207,8 @@ describe('a key for some topics', () => {
   });
 
   it('pages through its topics, whose cursors name no others', async () => {
-    const { key } = await server.newKey({ prefixes: ['p/b', 'p/d'] });
-    for (const topic of ['p/a', 'p/b1', 'p/b2', 'p/c', 'p/d1', 'p/e'])
+    const { key } = await server.newKey({ prefixes: ['p/b/', 'p/d/'] });
+    for (const topic of ['p/a', 'p/b/1', 'p/b/2', 'p/c', 'p/d/1', 'p/e'])
       await server.queue.enqueue(topic, { payload: 1 });
     const pages: object[] = [];
     for (let after = ''; pages.length < 10; ) {
@@ -217,9 +218,9 @@ describe('a key for some topics', () => {
       after = json.after;
     }
     expect(pages).toEqual([
-      { topics: ['p/b1'], after: 'p/b1' },
-      { topics: ['p/b2'], after: 'p/b2' },
-      { topics: ['p/d1'], after: undefined },
+      { topics: ['p/b/1'], after: 'p/b/1' },
+      { topics: ['p/b/2'], after: 'p/b/2' },
+      { topics: ['p/d/1'], after: undefined },
     ]);
   });
 

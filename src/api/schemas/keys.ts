@@ -23,7 +23,11 @@ export const KeyInput = Strict(
     name: Text('Tells people whose key it is. At most 128 bytes.', { minLength: 1, examples: ['mailer'] }),
     description: Optional(Text('At most 1,024 bytes.', { minLength: 1, examples: ['mails of the shop'] })),
     roles: Roles,
-    prefixes: Optional(Prefixes('Limits the key to topics whose names begin with one of these. Default: all topics.')),
+    prefixes: Optional(
+      Prefixes(
+        'Limits the key to topics whose names begin with one of these. Each must end with a slash. Default: all topics.',
+      ),
+    ),
     rate: Optional(
       Strict(
         { perSecond, burst: Optional(burst) },

@@ -912,7 +912,8 @@ class Operations(ABC):
         description: At most 1,024 bytes.
         roles: What the key allows: `produce` adds tasks, `consume` works on them, `observe` reads everything, `admin`
             manages topics.
-        prefixes: Limits the key to topics whose names begin with one of these. Default: all topics.
+        prefixes: Limits the key to topics whose names begin with one of these. Each must end with a slash. Default: all
+            topics.
         rate: How many requests each server accepts. The calls below /v1/leases/ do not count, so that no task loses its
             lease. `burst` defaults to `per_second`. Default: no limit.
         ttl: How long the key is valid. Default: until it is revoked.
