@@ -5,12 +5,13 @@
  * while a metered query runs.
  */
 import { promiseHooks } from 'node:v8';
+import { runQueueMs } from './run-queue.ts';
 
 /** The work of one call between two waits for I/O. Times are values of `performance.now`. */
 export interface Burst {
   readonly begunAt: number;
   readonly endedAt: number;
-  /** The elapsed time of the call's own callbacks. It includes time in which other processes ran. */
+  /** The elapsed time of the call's own callbacks. On Linux, it excludes time in which other processes ran. */
   readonly elapsedMs: number;
   /** The processor time between the start and the end. It includes other calls and threads. */
   readonly cpuMs: number;
@@ -46,10 +47,11 @@ let removeHooks = (): void => {};
  * @returns a function that ends the timing. Without its argument `elapsedMs`, all elapsed time counts for the call
  */
 export function startBurst(): (elapsedMs?: number) => Burst {
-  const [begunAt, cpuBefore] = [performance.now(), process.cpuUsage()];
+  const [queuedBefore, begunAt, cpuBefore] = [runQueueMs(), performance.now(), process.cpuUsage()];
   return (elapsedMs) => {
     const [endedAt, { user, system }] = [performance.now(), process.cpuUsage(cpuBefore)];
-    return { begunAt, endedAt, elapsedMs: elapsedMs ?? endedAt - begunAt, cpuMs: (user + system) / 1000 };
+    const ownMs = Math.max(0, (elapsedMs ?? endedAt - begunAt) - (runQueueMs() - queuedBefore));
+    return { begunAt, endedAt, elapsedMs: ownMs, cpuMs: (user + system) / 1000 };
   };
 }
 
