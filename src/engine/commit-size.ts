@@ -5,7 +5,7 @@
 import { KNOBS } from '../core/knobs.ts';
 import type { Change } from '../storage/store.ts';
 import type { State } from './state/state.ts';
-import { jsonBytes } from './state/task-row.ts';
+import { jsonBytes, stepBytes } from './state/task-row.ts';
 
 /**
  * The maximum size of one decision's changes. A decision above it fails alone (Q10). Otherwise the commit could exceed
@@ -67,6 +67,19 @@ export const roughDecisionBytes = ({ changedRows }: State): number => changedRow
  */
 export const trimBytes = ({ trimmedRows }: State, trimRows: number): number =>
   trimmedRows * Math.ceil(KNOBS.recordBytes / trimRows);
+
+/**
+ * Converts the large tasks that the latest decision has changed into bytes of a local commit, as `trimBytes` does. A
+ * change of one column is quick to decide, but the store writes the whole row. `stepLimit` bytes count as a full commit.
+ */
+export function rewriteBytes({ changedRows }: State, stepLimit: number): number {
+  let total = 0;
+  for (const change of changedRows) {
+    const bytes = change.table === 'task' && change.before && change.after ? stepBytes(change.after) : 0;
+    if (bytes > KNOBS.largeRowBytes) total += bytes;
+  }
+  return total * Math.ceil(KNOBS.recordBytes / stepLimit);
+}
 
 function inlineBytesOf(changes: readonly Change[]): number {
   let bytes = changes.length * ROW_BYTES;

@@ -24,7 +24,14 @@ import { KNOBS } from '../core/knobs.ts';
 import { FencedError, type Store, StoreDamagedError, StoreUnavailableError } from '../storage/store.ts';
 import { shardOfRow, type Table } from '../storage/tables.ts';
 import { watchForJump } from './clock-jump.ts';
-import { commitContentBytes, contentReserve, decisionBytes, MAX_WRITTEN_BYTES, trimBytes } from './commit-size.ts';
+import {
+  commitContentBytes,
+  contentReserve,
+  decisionBytes,
+  MAX_WRITTEN_BYTES,
+  rewriteBytes,
+  trimBytes,
+} from './commit-size.ts';
 import { Counters } from './counters.ts';
 import { DerivedState } from './derived-state.ts';
 import { type CommitEnvironment, GroupCommit } from './group-commit.ts';
@@ -281,6 +288,7 @@ export class Engine {
           workingSet?.unpin();
           releaseContent = this.writeAhead.end(decide);
           writtenBytes += commits.isRemote ? contentReserve(state) : trimBytes(state, this.store.trimRows);
+          if (this.steps.areShort) writtenBytes += rewriteBytes(state, this.steps.bytes / 2);
           if (needsCommit(answer) || !commits.isRemote) await commits.join(writtenBytes);
           // Starts a commit without waiting for it. It is needed to store the changes, or to free memory: eviction runs
           // only after commits.

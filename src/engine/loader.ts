@@ -38,7 +38,7 @@ import type { Prefix } from './state/prefixes.ts';
 import { ReadBudget, reserve, withReserved } from './state/read-budget.ts';
 import type { Owns } from './state/row-cache.ts';
 import type { State } from './state/state.ts';
-import { largeBytesAt, largeBytesOf, likelyBytesOf, rowsWithinBytes, withinBytes } from './state/steps.ts';
+import { largeBytesAt, largeBytesOf, likelyBytesOf, rowsWithinBytes, stepSize, withinBytes } from './state/steps.ts';
 import { isOpen, isUntouched } from './state/task-row.ts';
 import { type Log, OPEN_TASK_BYTES, Topic } from './state/topic.ts';
 import { loadIsolated, TopicsUnavailableError } from './unavailable-topics.ts';
@@ -182,7 +182,7 @@ export class Loader {
   async readDelayedKeys(log: Log, from: KeyOf<'delayed'>) {
     const { store, state, steps } = this.#context;
     this.#checkOwner('delayed', from);
-    const limit = Math.min(steps.rows, rowsWithinBytes(log, 0));
+    const limit = stepSize(log, 0, steps);
     const isLarge = likelyBytesOf(log, 0, Math.min(limit, log.delayed)) >= KNOBS.leastReservedBytes;
     const adopt = (page: DelayedPage): void => {
       for (const row of page.rows) state.residents.cache.adopt('delayed', row, row);

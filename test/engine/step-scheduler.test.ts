@@ -123,3 +123,18 @@ test('schedules that are due together take turns', async () => {
   while (queue.status().firings < 20) await nextTurn();
   expect(mostRows('task')).toBe(1);
 });
+
+test.each(['extended', 'reaped'])('large tasks are %s in small commits, however many calls or topics', async (how) => {
+  const { server, queue, store } = await started({ isTenantActive: () => true });
+  const [count, position] = [100, 'x'.repeat(60_000)];
+  await queue.enqueueMany(times(count, (at) => ({ topic: `a/${at % 5}`, payload: 1 })));
+  const tasks = await queue.lease({ max: count, leaseMs: 1_000 });
+  await queue.settle({ progress: tasks.map(({ leaseId }) => ({ leaseId, position })) });
+  const commit = vi.spyOn(store, 'commit');
+  const extend = tasks.map(({ leaseId }) => ({ leaseId, leaseMs: 5_000 }));
+  if (how === 'reaped') await server.pass(2_000);
+  else await Promise.all(times(5, (call) => queue.settle({ extend: extend.slice(20 * call, 20 * call + 20) })));
+  const rows = commit.mock.calls.map(([changes]) => changes.filter(({ table }) => table === 'task').length);
+  expect(rows.reduce((sum, some) => sum + some)).toBeGreaterThanOrEqual(count);
+  expect(Math.max(...rows)).toBeLessThanOrEqual(count / 10);
+});

@@ -29,7 +29,7 @@ import { byOrder } from '../state/ordered-topics.ts';
 import { damageError, type State } from '../state/state.ts';
 import { largeBytesOf, withinBytes, withShrinking } from '../state/steps.ts';
 import { replaceContent, storeContent } from '../state/task-content.ts';
-import { changed, maxRunMsOf, taskBytes } from '../state/task-row.ts';
+import { changed, maxRunMsOf, stepBytes, taskBytes } from '../state/task-row.ts';
 import type { Topic } from '../state/topic.ts';
 import { end } from '../state/transitions.ts';
 import { isNotOwner, partlyDone } from '../store-errors.ts';
@@ -120,6 +120,7 @@ const mayNeedGrace = (answer: SettleItem | undefined): boolean =>
 /** Applies reports, and writes the answers of each durable step into `results`. */
 async function settleInSteps(engine: Engine, items: readonly Item[], results: Results): Promise<void> {
   let [pending, maxItems]: [readonly Item[], number] = [items, items.length];
+  if (engine.steps.areShort && rewritesMuch(engine, items)) await engine.steps.turn(items[0]!.token.place.topic);
   do {
     const step = await withShrinking(maxItems, (count, maxBytes) => {
       maxItems = count;
@@ -133,6 +134,20 @@ async function settleInSteps(engine: Engine, items: readonly Item[], results: Re
     if (pending.length > 0 && engine.env.isTenantActive?.()) await engine.steps.turn(pending[0]!.token.place.topic);
   } while (pending.length > 0);
 }
+
+/** The size of a report's task, if it is large. Each report rewrites the whole row, even an extension. */
+function rewrittenBytesOf({ state }: Engine, { token: { place } }: Item): number {
+  const limit = largeBytesOf(state.topics, place);
+  const row = limit > 0 ? state.peek('task', place) : null;
+  return row ? stepBytes(row) : limit;
+}
+
+/**
+ * Whether reports rewrite so much that they count as long work. The size of a call does not tell: a small one can
+ * extend many large tasks (Q10).
+ */
+const rewritesMuch = (engine: Engine, items: readonly Item[]): boolean =>
+  items.reduce((sum, item) => sum + rewrittenBytesOf(engine, item), 0) > engine.steps.bytes / 8;
 
 /**
  * Answers the reports that are left after `settleInSteps` has failed with `error`.
@@ -181,13 +196,14 @@ const HISTORY_SHARE = 1 / 400;
  * calls with more than 400 nacks and releases.
  */
 function settleStep(engine: Engine, items: readonly Item[], maxItems: number) {
-  const { state, env } = engine;
+  const { state, env, steps } = engine;
   const sorted = inTopicOrder(state, items);
   const counted = new Set<string>();
-  const step = withinBytes(
+  const fitting = withinBytes(
     sorted.slice(0, maxItems),
     (item) => taskBytesOf(state, item, counted) + replacedBytesOf(state, item),
   );
+  const step = steps.areShort ? withinBytes(fitting, (item) => rewrittenBytesOf(engine, item), steps.bytes) : fitting;
   state.need(
     'task',
     step.map(({ token }) => token.place),

@@ -44,11 +44,21 @@ export class StepScheduler {
   }
 
   /**
-   * The row limit of a step. While a tenant is active, steps are a quarter of the size, so that its calls wait less. On
-   * a remote store they keep their full size, because each step costs a round trip.
+   * Whether steps are smaller than usual, so that the calls of an active tenant wait less. On a remote store they keep
+   * their full size, because each step costs a round trip.
    */
+  get areShort(): boolean {
+    return !this.#isRemote && (this.#env.isTenantActive?.() ?? false);
+  }
+
+  /** The row limit of a step. */
   get rows(): number {
-    return !this.#isRemote && this.#env.isTenantActive?.() ? Math.ceil(KNOBS.stepRows / 4) : KNOBS.stepRows;
+    return this.areShort ? Math.ceil(KNOBS.stepRows / 4) : KNOBS.stepRows;
+  }
+
+  /** The limit for the size of a step's large rows. A single row may exceed it. */
+  get bytes(): number {
+    return this.areShort ? KNOBS.stepBytes / 16 : KNOBS.stepBytes;
   }
 
   /**

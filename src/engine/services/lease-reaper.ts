@@ -34,7 +34,7 @@ export async function reapLeases(engine: Engine, name: string): Promise<boolean>
   const now = env.now();
   for (const log of topic.logs.toSorted(byOrder)) {
     const ids = log.open?.due(now) ?? [];
-    const step = withinBytes(ids.slice(0, engine.steps.rows), (id) => largeBytesAt(log, id));
+    const step = withinBytes(ids.slice(0, engine.steps.rows), (id) => largeBytesAt(log, id), engine.steps.bytes);
     await engine.inShrinkingSteps(name, step, (some) => {
       if (state.topics.get(name) !== topic) return;
       const open = some.filter((id) => log.open?.has(id));

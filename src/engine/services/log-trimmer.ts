@@ -33,7 +33,6 @@ const hasSettledAfterCursor = (log: Log): boolean => log.nextId - log.scanCursor
  */
 function skipSettled({ derived, steps }: Engine, log: Log): number {
   const from = log.scanCursor;
-  if (taskIn(log, from) === undefined)
-    throw new CacheMiss([{ log, from, limit: Math.min(steps.rows, stepSize(log, from)) }]);
+  if (taskIn(log, from) === undefined) throw new CacheMiss([{ log, from, limit: stepSize(log, from, steps) }]);
   return derived.skipSettled(log);
 }

@@ -91,7 +91,7 @@ function expireStep(
   // A function, because the log can grow during the step: an expired task releases the debounced task that has waited
   // for it.
   const blockEnd = (): number => Math.min((block + 1) * KNOBS.stepRows, log.nextId);
-  const to = Math.min(blockEnd(), from + maxRows, from + stepSize(log, from));
+  const to = Math.min(blockEnd(), from + maxRows, from + stepSize(log, from, engine.steps));
   const due: TaskRow[] = [];
   let { earliest } = start;
   for (let id = from; id < to; id++) {

@@ -12,15 +12,23 @@ import type { Log, Topic } from './topic.ts';
 
 type RowSizes = Pick<CheckpointRow, 'largeBytes' | 'largeUntil'>;
 
+/** The most rows that a step may have, and the most bytes of large rows. See `StepScheduler`. */
+interface StepLimits {
+  readonly rows: number;
+  readonly bytes: number;
+}
+
+const fullStep = (): StepLimits => ({ rows: KNOBS.stepRows, bytes: KNOBS.stepBytes });
+
 /**
  * An upper bound for the size of the task with this id, and of all later ones. 0: these tasks are known to be small.
  */
 export const largeBytesAt = (log: RowSizes | undefined, id: number): number =>
   log !== undefined && id < log.largeUntil ? log.largeBytes : 0;
 
-/** How many tasks of a log, starting at an id, fit into `KNOBS.stepBytes`. Infinity: they are all small. */
-export const rowsWithinBytes = (log: RowSizes, from: number): number =>
-  Math.max(1, Math.floor(KNOBS.stepBytes / largeBytesAt(log, from)));
+/** How many tasks of a log, starting at an id, fit into `maxBytes`. Infinity: they are all small. */
+export const rowsWithinBytes = (log: RowSizes, from: number, maxBytes = KNOBS.stepBytes): number =>
+  Math.max(1, Math.floor(maxBytes / largeBytesAt(log, from)));
 
 /**
  * Estimates the total size of the large rows among `count` tasks of a log, starting at an id. For waiting tasks it uses
@@ -37,7 +45,8 @@ export function likelyBytesOf(
 }
 
 /** How many tasks of a log, starting at an id, one step may read. */
-export const stepSize = (log: RowSizes, from: number): number => Math.min(KNOBS.stepRows, rowsWithinBytes(log, from));
+export const stepSize = (log: RowSizes, from: number, { rows, bytes }: StepLimits = fullStep()): number =>
+  Math.min(rows, rowsWithinBytes(log, from, bytes));
 
 /** An upper bound for the size of a task's row. 0: the row is small, or its topic is not resident. */
 export const largeBytesOf = (topics: ReadonlyMap<string, Topic>, { topic, tier, id }: KeyOf<'task'>): number =>
@@ -75,9 +84,13 @@ export function withinBytes<T>(
 }
 
 /** Splits a list into steps. @param bytesOf an upper bound for the size of an item's row */
-export function* inSteps<T>(items: readonly T[], bytesOf: (item: T) => number): Generator<readonly T[]> {
+export function* inSteps<T>(
+  items: readonly T[],
+  bytesOf: (item: T) => number,
+  limits: StepLimits = fullStep(),
+): Generator<readonly T[]> {
   for (let from = 0; from < items.length; ) {
-    const step = withinBytes(items.slice(from, from + KNOBS.stepRows), bytesOf);
+    const step = withinBytes(items.slice(from, from + limits.rows), bytesOf, limits.bytes);
     from += step.length;
     yield step;
   }
@@ -86,14 +99,14 @@ export function* inSteps<T>(items: readonly T[], bytesOf: (item: T) => number): 
 /**
  * Yields the keys of all tasks of a log that may be unsettled, in steps. It skips the settled tasks between the
  * cursors.
- * @param steps says how many rows the next step may have
+ * @param limits are read anew for each step
  */
-export function* stepsOf(log: Log, steps: { readonly rows: number }): Generator<readonly KeyOf<'task'>[]> {
+export function* stepsOf(log: Log, limits: StepLimits): Generator<readonly KeyOf<'task'>[]> {
   const { topic, tier, scanCursor, nextId } = log;
   const keyOf = (id: number): KeyOf<'task'> => ({ topic: topic.name, tier, id });
-  for (const ids of inSteps([...(log.open ?? [])], (id) => largeBytesAt(log, id))) yield ids.map(keyOf);
+  for (const ids of inSteps([...(log.open ?? [])], (id) => largeBytesAt(log, id), limits)) yield ids.map(keyOf);
   for (let from = scanCursor; from < nextId; ) {
-    const length = Math.min(stepSize(log, from), steps.rows, nextId - from);
+    const length = Math.min(stepSize(log, from, limits), nextId - from);
     yield Array.from({ length }, (_, index) => keyOf(from + index));
     from += length;
   }
