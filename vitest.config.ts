@@ -25,7 +25,8 @@ const THOROUGH = [
 const NOT_FAST = ['test/slow/**', 'test/package/**', 'test/dashboard/**', ...AWS];
 
 /** Matches code that observes its whole process: events, memory, process metrics, global tracers, or all instances of a class. */
-const PROCESS_WIDE = /process\.(on|once|memoryUsage)\(|node:v8|processMetrics|startSdk|spyOn\(\w+\.prototype/;
+const PROCESS_WIDE =
+  /process\.(on|once|memoryUsage)\(|node:v8|vi\.mock\(|processMetrics|startSdk|spyOn\(\w+\.prototype/;
 /** Each of these files gets a new process, so that no earlier file can influence it. */
 const ISOLATED = readdirSync(join(import.meta.dirname, 'test'), { recursive: true, encoding: 'utf8' })
   .map((name) => `test/${name.replaceAll('\\', '/')}`)
