@@ -327,6 +327,11 @@ export const KNOBS = {
    * A small heap lowers the limit.
    */
   unwrittenBytes: 64 * MIB,
+  /**
+   * Backpressure: enqueues into topics that are not resident wait while the write-behind has more writes under way than
+   * this, one for each partition. The time of a stop or a failover grows with that number.
+   */
+  backlogPartitions: 2_000,
   /** The maximum number of rows in one batch of writes. */
   batchRows: 100,
   /** The maximum number of concurrent batches. */

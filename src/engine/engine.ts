@@ -144,7 +144,7 @@ export class Engine {
   readonly writeAhead: ContentWriteAhead;
   readonly memory: MemoryBudget;
   readonly purges = new RunningPurges();
-  /** Gives turns to the enqueues that wait for memory. See `commands/backpressure.ts`. */
+  /** Gives turns to the enqueues that wait for room. See `commands/backpressure.ts`. */
   readonly backpressure = new FairSemaphore(1);
   readonly leases = new LeaseIndex();
   /** The lease calls that wait at this server only for tasks of its peers. The list of workers shows them. */

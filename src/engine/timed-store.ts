@@ -10,6 +10,7 @@ export function timedStore(store: Store, measures: Measures, clock: () => number
     ...{ description, shards, segmentSize, trimRows, largeBytes, file, writeAhead, checkpoints },
     ...(store.owns === undefined ? {} : { owns: store.owns }),
     ...(store.hasNoRoomFor && { hasNoRoomFor: store.hasNoRoomFor }),
+    ...(store.isBehind && { isBehind: store.isBehind }),
     ...(store.fitTrim && { fitTrim: store.fitTrim }),
     readDelayed: store.readDelayed && ((...args) => call('read_range', () => store.readDelayed!(...args))),
     readTaskHeads:

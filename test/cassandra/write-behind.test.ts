@@ -1,4 +1,5 @@
 import { expect, test } from 'vitest';
+import { deferred } from '../../src/engine/util/deferred.ts';
 import { FencedError } from '../../src/storage/store.ts';
 import { setKnobs } from '../simulation/world/knobs.ts';
 import { delayed, insertAll } from '../storage/rows.ts';
@@ -11,4 +12,15 @@ test('reads that wait for the tables fail when the server is fenced, not after t
   setKnobs({ unwrittenBytes: 0 });
   await expect(store.read('delayed', [delayed('t')])).rejects.toThrow('no longer writes');
   await expect(store.scan('apiKey', null, 1)).rejects.toThrow('no longer writes');
+});
+
+test('the store is behind while more than `backlogPartitions` writes are under way', async () => {
+  setKnobs({ backlogPartitions: 1, writeBehindMs: 4 });
+  const [{ keyspace, store }, writable] = [await memoryKeyspace(), deferred<void>()];
+  const write = keyspace.database.write.bind(keyspace.database);
+  keyspace.database.write = (mutations) => writable.promise.then(() => write(mutations));
+  await insertAll(store, 'delayed', [delayed('a'), delayed('b')]);
+  await expect.poll(store.isBehind).toBe(true);
+  writable.resolve();
+  await expect.poll(store.isBehind).toBe(false);
 });

@@ -4,7 +4,8 @@ import { deferred } from '../../src/engine/util/deferred.ts';
 import { namesOf } from './support/parking.ts';
 import { Server } from './support/server.ts';
 
-test.each(['enqueue', 'enqueueMany'])('%s waits while topics with due work overfill the memory', async (method) => {
+/** Starts a server with little memory, which promotes no delayed task until `promoting` resolves. */
+async function startedWithStuckPromoter() {
   // Time passes during each call, so a task with a delay of 1 ms is due before its topic can be evicted.
   let lead = 0;
   const server: Server = new Server();
@@ -14,6 +15,11 @@ test.each(['enqueue', 'enqueueMany'])('%s waits while topics with due work overf
     if (table === 'delayed') await promoting.promise;
     return readRange(table, ...rest);
   };
+  return { server, queue, promoting };
+}
+
+test.each(['enqueue', 'enqueueMany'])('%s waits while topics with due work overfill the memory', async (method) => {
+  const { server, queue, promoting } = await startedWithStuckPromoter();
   const task = { payload: 1, delayMs: 1 };
   const publishing = (async () => {
     for (const topic of namesOf('t', 600))
@@ -29,14 +35,7 @@ test.each(['enqueue', 'enqueueMany'])('%s waits while topics with due work overf
 });
 
 test("Q10: another tenant's enqueue passes the calls that overfill the memory", async () => {
-  let lead = 0;
-  const server: Server = new Server();
-  const queue = await server.start({ topicBytes: 256 * 1024, now: () => server.clock.now + lead++ });
-  const [readRange, promoting] = [server.store.readRange.bind(server.store), deferred<void>()];
-  server.store.readRange = async (table, ...rest) => {
-    if (table === 'delayed') await promoting.promise;
-    return readRange(table, ...rest);
-  };
+  const { server, queue, promoting } = await startedWithStuckPromoter();
   const flood = (call: number) =>
     queue.enqueueMany(namesOf(`evil/${call}.`, 20).map((topic) => ({ topic, payload: 1, delayMs: 1 })));
   const waiting: Promise<unknown>[] = [];
@@ -52,6 +51,21 @@ test("Q10: another tenant's enqueue passes the calls that overfill the memory", 
   expect(onFlooded.mock.calls.length).toBeLessThan(25);
   promoting.resolve();
   while (onFlooded.mock.calls.length < 50) await Promise.race([server.pass(10), Promise.all(waiting)]);
+});
+
+test('a store that is behind delays calls with many new topics, and refuses none', async () => {
+  const server = new Server();
+  const store = Object.assign(server.openStore({ shards: 2 }), { isBehind: () => true });
+  const queue = await server.startOn(store, { scanner: false });
+  onTestFinished(() => queue.stop());
+  const [onFlooded, onServed] = [vi.fn(), vi.fn()];
+  void queue.enqueueMany(namesOf('evil/', 1_000).map((topic) => ({ topic, payload: 1 }))).then(onFlooded);
+  void queue.enqueue('good/a', { payload: 1 }).then(onServed);
+  await server.pass(50);
+  expect(onServed).toHaveBeenCalled();
+  expect(onFlooded).not.toHaveBeenCalled();
+  await server.pass(5_100);
+  expect(queue.status().enqueued).toBe(1_001);
 });
 
 test('a server that refuses all calls behind a stalled commit is not ready, although its store answers', async () => {

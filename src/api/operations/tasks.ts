@@ -98,7 +98,7 @@ export const TASK_OPERATIONS = {
     description:
       'Within a topic, the most urgent tasks come first. Several topics are served round-robin. A leased task belongs to the worker until the lease ends, or the worker settles it.',
     http: 'POST /v1/leases', tag: 'leases', roles: ['consume'], budget: 'lease',
-    body: S.LeaseOptions, optionalBody: true, output: S.LeaseAnswer, errors: ['topic-invalid'],
+    body: S.LeaseOptions, optionalBody: true, output: S.LeaseAnswer, errors: ['topic-invalid', 'outcome-unknown'],
     route: 'custom', scope: 'custom', writes: true, repeatable: true,
   },
   settle: {

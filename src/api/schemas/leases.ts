@@ -230,7 +230,7 @@ export const SettleOutcome = Strict({
   cause: Optional(EndCause),
   code: Optional(
     Text(
-      'Why the item was refused: `lease-lost`, `lease-invalid`, `run-limit` (extend), `result-too-large` (ack), `payload-too-large` (progress, or a new payload), `topic-full` or `store-full` (a larger payload), `topic-damaged`, or `invalid-input`.',
+      'Why the item was refused: `lease-lost`, `lease-invalid`, `run-limit` (extend), `result-too-large` (ack), `payload-too-large` (progress, or a new payload), `topic-full` or `store-full` (a larger payload), `topic-damaged`, or `invalid-input`. After `store-unavailable`, send the item again.',
     ),
   ),
   detail: Optional(Text('The reason for the refusal, in a sentence.')),

@@ -1,40 +1,50 @@
 /**
- * Backpressure on publishers while topics overfill the memory (Q10). A topic with due work cannot be evicted. Tasks
- * with a short delay or time to live can create such topics faster than the services clear them.
+ * Backpressure on publishers of topics that are not resident (Q10). It has two causes:
+ * - Topics overfill the memory. A topic with due work cannot be evicted. Tasks with a short delay or time to live can
+ *   create such topics faster than the services clear them.
+ * - The store is behind (`Store.isBehind`). Each new topic adds partitions to the backlog that a stop or a failover
+ *   must write.
  *
- * The tenant that has filled the memory would also take all room that becomes free. So the waiting calls take turns by
- * their prefixes, and each turn admits one topic. Another tenant's small call then waits only for a few turns.
+ * The tenant that has caused this would also take all room that becomes free. So the waiting calls take turns by their
+ * prefixes, and each turn admits one topic. Another tenant's small call then waits only for a few turns.
  */
 import { QueueError } from '../../core/errors.ts';
 import { pause } from '../../core/runtime.ts';
 import type { Engine } from '../engine.ts';
 
-/** The least time between two turns. So at most 100 topics a second enter an overfull memory. */
+/** The least time between two turns. So at most 100 topics a second enter during backpressure. */
 const TURN_MS = 10;
 const LONGEST_WAIT_MS = 5_000;
 
+/** Whether enqueues must call `untilRoomFor`. */
+export const hasBackpressure = ({ memory, store }: Engine): boolean =>
+  memory.isOverfull(true) || (store.isBehind?.() ?? false);
+
 /**
- * Waits until the memory has room for more topics, or the call has had one turn for each of `names` that is not
- * resident. Call it before the first decision, so that the waiting call keeps no topic from being evicted.
- * @throws QueueError `busy`; the errors of a commit
+ * Waits until the backpressure ends, or the call has had one turn for each of `names` that is not resident. Call it
+ * before the first decision, so that the waiting call keeps no topic from being evicted.
+ * @throws QueueError `busy` if the memory stays overfull; the errors of a commit
  */
 export async function untilRoomFor(engine: Engine, names: readonly string[]): Promise<void> {
   const { state, memory, commits, env, steps, backpressure } = engine;
   const deadline = env.monotonic() + LONGEST_WAIT_MS;
-  const freeMemory = async (): Promise<void> => {
-    if (!memory.isOverfull(true)) return;
+  // A store that is behind only delays the call. It has a limit of its own (`Store.isFull`).
+  const mustWait = (): boolean => (env.monotonic() > deadline ? memory.isOverfull(true) : hasBackpressure(engine));
+  const takeTurn = async (): Promise<void> => {
+    if (!mustWait()) return;
     if (engine.scheduler.waiters.isStopped) throw new QueueError('shutting-down');
     if (env.monotonic() > deadline)
       throw new QueueError('busy', 'Topics with due work fill the memory of the server; try again in a moment');
     // Starts a commit, because eviction runs only after commits.
-    await commits.join();
-    if (memory.isOverfull(true)) await pause(env, TURN_MS);
+    if (memory.isOverfull(true)) await commits.join();
+    if (mustWait()) await pause(env, TURN_MS);
   };
-  for (let turns = 0; memory.isOverfull(true); turns++) {
-    const missing = [...new Set(names)].filter((name) => !state.topics.has(name));
+  const topics = [...new Set(names)];
+  for (let turns = 0; mustWait(); turns++) {
+    const missing = topics.filter((name) => !state.topics.has(name));
     // Ignores the turns at the hard limit, which the memory reaches if the services make no progress at all.
     if (missing.length <= (memory.isOverfull() ? 0 : turns)) return;
-    await backpressure.run(missing[0]!, freeMemory);
+    await backpressure.run(missing[0]!, takeTurn);
     // Resumes the waiting calls one by one. Together they would stall the server, and overfill the memory further.
     await steps.turn();
   }

@@ -19,7 +19,7 @@ import type { Engine } from '../engine.ts';
 import { forAll } from '../state/cache-miss.ts';
 import { prefixesOf } from '../state/prefixes.ts';
 import { damageError } from '../state/state.ts';
-import { untilRoomFor } from './backpressure.ts';
+import { hasBackpressure, untilRoomFor } from './backpressure.ts';
 import { type Checked, check, checkRetry, countResults, enqueueOne, hasNoRoom } from './enqueue.ts';
 import { checksumOf, Receipt, receiptName } from './receipts.ts';
 
@@ -60,7 +60,7 @@ export async function enqueueMany(
     if (item instanceof QueueError) results[index] = refusal(item);
     else items.push(item);
   }
-  if (engine.memory.isOverfull(true))
+  if (hasBackpressure(engine))
     await untilRoomFor(
       engine,
       items.map(({ topic }) => topic),

@@ -97,6 +97,8 @@ export class CassandraStore implements AuditableStore {
     return this.#buffer.bytes + this.#writeBehind.stalledBytes > maxUnwrittenBytes();
   }
 
+  readonly isBehind = (): boolean => this.#writeBehind.isBehind;
+
   readonly hasNoRoomFor = ({ table, before, after }: Change): boolean => {
     const partition = this.#mayRead(table) ? undefined : this.#buffer.partition(table, (after ?? before)!);
     return partition !== undefined && this.#writeBehind.isStalled(partition);

@@ -48,6 +48,11 @@ export class WriteBehind {
     return this.#isStopped || this.#stalled.has(partition);
   }
 
+  /** Whether too many writes wait for their turn. Failing writes do not count, because other partitions may be fine. */
+  get isBehind(): boolean {
+    return this.#healthyWrites > KNOBS.backlogPartitions;
+  }
+
   /** The estimated memory overhead of retrying the partitions whose writes are failing. It excludes their rows. */
   get stalledBytes(): number {
     return this.#stalled.size * WRITE_BYTES;

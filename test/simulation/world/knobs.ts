@@ -135,6 +135,7 @@ const SMALL: Readonly<Record<keyof Knobs, readonly number[]>> = {
   jobSlots: [3, 8],
   scanSliceTopics: [1, 2],
   shortReadRows: [1, 4],
+  backlogPartitions: [3, 20],
 };
 
 /** Each knob with its first value in `SMALL`, which is usually the smallest. */
