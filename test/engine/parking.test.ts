@@ -216,6 +216,29 @@ test('leases are refused when their topics fill the memory, and settlements free
   expect(await queue.lease()).toHaveLength(1);
 });
 
+test('the prefixes of topics without leases do not count as memory of leases (Q10)', async () => {
+  const { server, queue } = await started({ topicBytes: 256 * 1024 });
+  let leasing: Promise<readonly LeasedTask[]> | undefined;
+  await fill(queue, namesOf('held/', 50));
+  await queue.lease({ topics: ['held/*'], max: 50 });
+  await fill(queue, ['good/a']);
+  // These topics overfill the memory until their commit is durable.
+  const deep = namesOf('deep/', 100).map((name) => ({ topic: `${name}/a/b/c/d/e/f/g`, payload: 1 }));
+  vi.spyOn(server.store, 'commit').mockImplementationOnce(async (...args) => {
+    leasing = queue.lease({ topics: ['good/a'] });
+    return server.store.commit(...args);
+  });
+  await queue.enqueueMany(deep);
+  expect(await leasing).toHaveLength(1);
+});
+
+test('each lease counts towards the memory of its topic (Q10)', async () => {
+  const { queue } = await started(NO_ROOM);
+  await fill(queue, ['t'], 1_000);
+  await queue.lease({ max: 600 });
+  await expect(queue.lease()).rejects.toMatchObject({ code: 'busy' });
+});
+
 test('the completion scanner restores the entries of a parked topic', async ({ server }) => {
   await fill(server.queue, ['lane']);
   await fill(server.queue, ['timer'], 1, { delayMs: 1_000 });

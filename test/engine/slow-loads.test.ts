@@ -26,11 +26,11 @@ function holdTasksOf(topic: string) {
   return held;
 }
 
-/** Starts a server on a store where `evil/slow` has 1,000 leases and one ready task, and is still loading. */
+/** Starts a server on a store where `evil/slow` has 450 leases and one ready task, and is still loading. */
 async function withSlowLoad(options: Partial<EngineOptions>) {
   const server = await started();
-  await fill(server.queue, ['evil/slow'], 1_000);
-  await server.queue.lease({ max: 1_000, leaseMs: HOUR });
+  await fill(server.queue, ['evil/slow'], 450);
+  await server.queue.lease({ max: 450, leaseMs: HOUR });
   await fill(server.queue, ['evil/slow', 'good/ready']);
   await fill(server.queue, ['good/later'], 1, { delayMs: 5_000 });
   const held = holdTasksOf('evil/slow');
@@ -52,7 +52,7 @@ test.each([
   await server.pass(5_000);
   held.resolve();
   await server.pass(100);
-  expect((await own).counts).toMatchObject({ leased: 1_000 });
+  expect((await own).counts).toMatchObject({ leased: 450 });
   expect(await waiting).toMatchObject([{ topic: 'evil/slow' }]);
 });
 

@@ -103,8 +103,9 @@ test('a load that fails leaves no prefix in memory', async () => {
 test('a key is charged for the retries of its topics, also within one lease call', async () => {
   const { queue } = await started({ topicBytes: 500_000 });
   for (const topic of namesOf('evil/', 8)) {
-    await fill(queue, [topic], 700);
-    await releaseAll(queue, await queue.lease({ topics: [topic], max: 699 }), { delayMs: 30 * MINUTE });
+    await fill(queue, [topic], 23 * 30 + 1);
+    for (let call = 0; call < 23; call++)
+      await releaseAll(queue, await queue.lease({ topics: [topic], max: 30 }), { delayMs: 30 * MINUTE });
   }
   await fill(queue, ['good']);
   expect(await queue.lease({ topics: ['evil/*'], max: 8, key: EVIL })).toHaveLength(4);

@@ -40,8 +40,9 @@ export class LeaseIndex {
 
   add(log: Log, row: TaskRow): void {
     assertLease(row);
-    const { topic, tier, id, worker, leaseId, leasedAt } = row;
-    const lease = { topic, tier, id, worker, leaseId, leasedAt, key: keyOfLease(leaseId) };
+    const { tier, id, worker, leaseId, leasedAt } = row;
+    // Shares the topic's name. Each loaded row has a copy of its own, which the lease would keep in memory.
+    const lease = { topic: log.topic.name, tier, id, worker, leaseId, leasedAt, key: keyOfLease(leaseId) };
     const leases = this.#byLog.get(log) ?? new Map<number, Lease>();
     if (leases.size === 0) this.#byLog.set(log, leases);
     leases.set(id, lease);

@@ -6,7 +6,6 @@
  * embeds the queue, and it is the same after a restart.
  */
 import { mayUse } from '../../core/api-key.ts';
-import { PREFIX_DEPTH } from '../../core/bounds.ts';
 import { QueueError } from '../../core/errors.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { roomInShare } from '../../core/quota.ts';
@@ -47,7 +46,7 @@ export interface MemoryLimits {
   readonly topicBytes: number;
 }
 
-/** Derives both budgets from the size of the heap. @param heapBytes V8's `heap_size_limit` */
+/** Derives both budgets from the size of the heap. @param heapBytes see `heapSize` */
 export const memoryLimitsOf = (heapBytes: number): MemoryLimits => ({
   cacheBytes: Math.floor(Math.min(MAX_CACHE_BYTES, heapBytes / 8)),
   topicBytes: Math.floor(Math.min(MAX_TOPIC_BYTES, heapBytes / 4)),
@@ -84,7 +83,7 @@ export class MemoryBudget {
    * @throws QueueError `busy`
    */
   checkRoomForLeases(): void {
-    const bytes = this.#leaseBytes;
+    const bytes = this.#residents.pinnedBytes;
     if (bytes < this.#limitBytes) return;
     throw new QueueError('busy', `${this.#describe('more leases', bytes)}, or settle some leases`);
   }
@@ -95,17 +94,11 @@ export class MemoryBudget {
    */
   isOverfullOfLeases(maySkip = false): boolean {
     // A lease call that has passed `checkRoomForLeases` may still add `KNOBS.stepBytes`, so the limit allows for that.
-    return this.#leaseBytes > this.#overfullBytes(maySkip) + KNOBS.stepBytes;
+    return this.#residents.pinnedBytes > this.#overfullBytes(maySkip) + KNOBS.stepBytes;
   }
 
   #overfullBytes(maySkip: boolean): number {
     return this.#limitBytes * OVERFULL_SHARE[maySkip ? 'skippable' : 'needed'];
-  }
-
-  get #leaseBytes(): number {
-    const { pinnedBytes, prefixes } = this.#residents;
-    // A topic with leases also keeps its prefixes in memory. The second term is an upper bound for their size.
-    return pinnedBytes + Math.min(prefixes.bytes, PREFIX_DEPTH * pinnedBytes);
   }
 
   /**

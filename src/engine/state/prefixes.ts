@@ -77,6 +77,8 @@ export class Prefix {
   isHandedOver = false;
   /** The number of resident topics in the prefix. */
   residents = 0;
+  /** The number of pinned topics and pinned prefixes directly below the prefix. Above 0, it is pinned too. */
+  pins = 0;
   /** Whether the running decision has changed the row. `State` owns this field. */
   isInDecision = false;
 
@@ -183,6 +185,7 @@ export class Prefixes {
   readonly #roots = new Map<number, Prefix>();
   readonly #configs = new Map<string, PrefixConfig>();
   #size = 0;
+  #pinned = 0;
 
   constructor(shards: number) {
     this.#shards = Array.from({ length: shards }, () => new Map());
@@ -217,6 +220,11 @@ export class Prefixes {
   /** The estimated memory of the resident prefixes, apart from the roots. */
   get bytes(): number {
     return (this.#size - this.#roots.size) * BYTES.prefix;
+  }
+
+  /** The part of `bytes` that pinned topics keep resident. */
+  get pinnedBytes(): number {
+    return this.#pinned * BYTES.prefix;
   }
 
   /** The estimated memory of the settings of all prefixes. */
@@ -290,6 +298,16 @@ export class Prefixes {
     for (let prefix = longest; prefix.parent !== null; prefix = prefix.parent) {
       if (--prefix.residents === 0 && this.#shards[prefix.key.shard]?.delete(prefix.key.prefix)) this.#size--;
     }
+  }
+
+  /** Records that a topic cannot be evicted, and so neither can its prefixes. */
+  pin(longest: Prefix): void {
+    for (let prefix = longest; prefix.parent !== null && ++prefix.pins === 1; prefix = prefix.parent) this.#pinned++;
+  }
+
+  /** Undoes `pin`. */
+  unpin(longest: Prefix): void {
+    for (let prefix = longest; prefix.parent !== null && --prefix.pins === 0; prefix = prefix.parent) this.#pinned--;
   }
 
   /** Evicts all prefixes of the shards that have gone to another server. */

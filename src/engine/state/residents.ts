@@ -82,8 +82,9 @@ export class Residents {
     return this.#groups.leaving.bytes;
   }
 
+  /** The estimated memory of the pinned topics, and of the prefixes that they keep resident. */
   get pinnedBytes(): number {
-    return this.#groups.pinned.bytes;
+    return this.#groups.pinned.bytes + this.prefixes.pinnedBytes;
   }
 
   /** The number of resident topics outside the group `spare`, which holds the idle and parked ones. */
@@ -181,6 +182,8 @@ export class Residents {
 
   #move(topic: Topic, to: ResidentGroup | null): void {
     if (topic.group !== null) this.#groups[topic.group].delete(topic);
+    if (topic.group !== 'pinned' && to === 'pinned') this.prefixes.pin(topic.prefix);
+    if (topic.group === 'pinned' && to !== 'pinned') this.prefixes.unpin(topic.prefix);
     topic.group = to;
     if (to !== null) this.#groups[to].add(topic);
   }

@@ -21,9 +21,10 @@ import { NO_MARKS } from './trim-marks.ts';
 
 /**
  * The estimated memory of a topic and its parts. Measured for a topic with one log: 680 bytes with a waiting task, and
- * up to 1,290 bytes with a limit in its settings and a completed task.
+ * up to 1,290 bytes with a limit in its settings and a completed task. `lease` is an entry of the lease index, with the
+ * longest name of a worker.
  */
-const BYTES = { topic: 500, config: 800, log: 550, openLog: 450, openTask: 100, trimMark: 90 };
+const BYTES = { topic: 500, config: 800, log: 550, openLog: 450, openTask: 100, lease: 400, trimMark: 90 };
 export const OPEN_TASK_BYTES = BYTES.openTask;
 /** The estimated memory of a topic before it is loaded. It assumes two logs. */
 export const TYPICAL_TOPIC_BYTES = BYTES.topic + 2 * BYTES.log;
@@ -331,8 +332,8 @@ export class Topic {
   /** The estimated memory of the topic, without its cached rows. */
   get estimatedBytes(): number {
     let bytes = BYTES.topic + 2 * this.name.length + (this.row === null ? 0 : BYTES.config + this.row.settings.length);
-    for (const { open, marks } of this.logs) {
-      bytes += BYTES.log + marks.length * BYTES.trimMark;
+    for (const { open, marks, leased } of this.logs) {
+      bytes += BYTES.log + marks.length * BYTES.trimMark + leased * BYTES.lease;
       if (open !== null) bytes += BYTES.openLog + open.size * BYTES.openTask;
     }
     return bytes;
