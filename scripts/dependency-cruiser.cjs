@@ -7,7 +7,7 @@
  *     engine
  *     api
  *     storage
- *     core
+ *     core  heap-size.ts
  *
  * `from.path` and `to.path` are regular expressions on paths from the top of the repository.
  */
@@ -16,6 +16,7 @@ const NOT_OURS = 'node_modules';
 const OPEN = '^src/open\\.ts$';
 /** What an address and its settings may look like, which the program's settings have to know before a store is opened. */
 const ADDRESS = '^src/storage/cassandra/cql/address\\.ts$';
+const HEAP_SIZE = '^src/heap-size\\.ts$';
 const PORT = '^src/storage/store\\.ts$';
 /** The rows that pass through the port, and functions over their columns. */
 const TABLES = '^src/storage/(tables|row-accessors|checkpoint-walk|indexes)\\.ts$';
@@ -46,7 +47,7 @@ module.exports = {
       comment: 'The store port, and its drivers.',
       severity: 'error',
       from: { path: '^src/storage/' },
-      to: { path: '^(src|crawler-example|examples|test|bench)/', pathNot: '^src/(storage|core)/' },
+      to: { path: '^(src|crawler-example|examples|test|bench)/', pathNot: ['^src/(storage|core)/', HEAP_SIZE] },
     },
     {
       name: 'drivers-know-each-other-not',
@@ -119,7 +120,10 @@ module.exports = {
       comment: 'It does not know what the queue is made of.',
       severity: 'error',
       from: { path: '^src/http/' },
-      to: { path: '^(src|crawler-example|examples|test|bench)/', pathNot: '^src/(http|api|core|telemetry)/' },
+      to: {
+        path: '^(src|crawler-example|examples|test|bench)/',
+        pathNot: ['^src/(http|api|core|telemetry)/', HEAP_SIZE],
+      },
     },
     ...Object.entries(HTTP_IMPORTS).map(([folder, allowed]) => ({
       name: `http-${folder}-imports-downwards`,

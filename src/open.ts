@@ -1,7 +1,6 @@
 /** Creates a queue: opens the store at an address, and starts the engine and the connection to peers. */
 
 import { setTimeout as sleep } from 'node:timers/promises';
-import { getHeapStatistics } from 'node:v8';
 import { type Environment, type ScannerOptions, systemEnvironment } from './api/environment.ts';
 import { Keyring } from './api/keys.ts';
 import { type QueueLogger, silentLogger } from './api/logger.ts';
@@ -16,6 +15,7 @@ import { apiKeys } from './engine/commands/api-keys.ts';
 import { offlineEngine } from './engine/offline.ts';
 import { EngineQueue } from './engine/queue.ts';
 import { memoryLimitsOf } from './engine/state/memory-budget.ts';
+import { heapSize } from './heap-size.ts';
 import type { AuditableStore } from './storage/auditable-store.ts';
 import type { CassandraCredentials } from './storage/cassandra/cql/address.ts';
 import { assertNotCopying, assertUnsealed, readSeal, type SealReader } from './storage/seal.ts';
@@ -158,7 +158,7 @@ export async function openLocalQueue(options: OpenOptions): Promise<EngineQueue 
   const maxBytes = optionalInteger(options.maxStoreBytes, 'maxStoreBytes', MAX_STORE_BYTES.min, MAX_STORE_BYTES.max);
   const [least, most] = [MAX_PAYLOAD_BYTES.min, MAX_PAYLOAD_BYTES.max];
   const maxPayloadBytes = optionalInteger(options.maxPayloadBytes, 'maxPayloadBytes', least, most);
-  const heapBytes = getHeapStatistics().heap_size_limit;
+  const heapBytes = heapSize();
   const memory = memoryLimitsOf(heapBytes);
   const context = {
     ...environment,

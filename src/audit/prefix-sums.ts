@@ -1,15 +1,16 @@
 /** Recomputes the rows of the table `prefix_count` from the checkpoints. */
-import { getHeapStatistics } from 'node:v8';
+
 import { DEAD_TIER } from '../core/bounds.ts';
 import { bucketOf, shardOf } from '../core/message-keys.ts';
 import { prefixesOf } from '../engine/state/prefixes.ts';
+import { heapSize } from '../heap-size.ts';
 import { type AuditableStore, scanRows } from '../storage/auditable-store.ts';
 import type { CheckpointRow, PrefixCountRow } from '../storage/tables.ts';
 
 /** The heap bytes to allow for each prefix. A prefix's sums need only about an eighth of this. */
 const HEAP_PER_PREFIX = 2_500;
 /** The maximum number of prefixes in memory. A store with more takes several passes over the checkpoints. */
-const MAX_PREFIXES = Math.min(500_000, getHeapStatistics().heap_size_limit / HEAP_PER_PREFIX);
+const MAX_PREFIXES = Math.min(500_000, heapSize() / HEAP_PER_PREFIX);
 const SUMS = ['topics', 'ready', 'delayed', 'leased', 'dead'] as const;
 
 type Draft = { -readonly [C in keyof PrefixCountRow]: PrefixCountRow[C] };

@@ -1,6 +1,6 @@
 /** The sizes of the server's budgets, from its settings and the memory of the machine. */
 import { totalmem } from 'node:os';
-import { getHeapStatistics } from 'node:v8';
+import { heapSize } from '../../heap-size.ts';
 
 export interface BudgetLimits {
   /** The maximum total size of requests and answers in progress. */
@@ -22,7 +22,7 @@ export function halfOfMemory(machineBytes = totalmem(), containerBytes = process
 /**
  * The upper bound of the memory budget: half of the RAM, and at most half of the heap. The engine needs the other half.
  */
-const maxMemory = (): number => Math.min(halfOfMemory(), Math.floor(getHeapStatistics().heap_size_limit / 2));
+const maxMemory = (): number => Math.min(halfOfMemory(), Math.floor(heapSize() / 2));
 
 /** The given limits, or their defaults. The memory is never more than half of the machine's, or half of the heap. */
 export const limitsFrom = (given: Partial<BudgetLimits>, maxBytes = maxMemory()): BudgetLimits => ({

@@ -1,9 +1,10 @@
 /** The limits on the memory of rows that are durable in the journal, but not in the tables yet (Q10). */
-import { getHeapStatistics } from 'node:v8';
+
 import { KNOBS } from '../../core/knobs.ts';
+import { heapSize } from '../../heap-size.ts';
 
 /** A small heap lowers `KNOBS.unwrittenBytes` to this. */
-const HEAP_SHARE_BYTES = Math.floor(getHeapStatistics().heap_size_limit / 8);
+const HEAP_SHARE_BYTES = Math.floor(heapSize() / 8);
 
 /** The store refuses new tasks while the row buffer holds more unwritten bytes than this. */
 export const maxUnwrittenBytes = (): number => Math.min(KNOBS.unwrittenBytes, HEAP_SHARE_BYTES);
