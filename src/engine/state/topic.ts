@@ -333,8 +333,10 @@ export class Topic {
   get estimatedBytes(): number {
     let bytes = BYTES.topic + 2 * this.name.length + (this.row === null ? 0 : BYTES.config + this.row.settings.length);
     for (const { open, marks, leased } of this.logs) {
-      bytes += BYTES.log + marks.length * BYTES.trimMark + leased * BYTES.lease;
-      if (open !== null) bytes += BYTES.openLog + open.size * BYTES.openTask;
+      bytes += BYTES.log + marks.length * BYTES.trimMark;
+      if (open === null) continue;
+      // Bounds `leased` by the open tasks. A damaged checkpoint could otherwise use up the budget of all topics.
+      bytes += BYTES.openLog + open.size * BYTES.openTask + Math.min(leased, open.size) * BYTES.lease;
     }
     return bytes;
   }
