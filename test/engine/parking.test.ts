@@ -3,6 +3,7 @@ import { expect, vi } from 'vitest';
 import type { LeasedTask } from '../../src/api/queue.ts';
 import type { EngineOptions } from '../../src/engine/engine.ts';
 import { FREE_SLOT } from '../../src/engine/state/prefix-slots.ts';
+import { deferred } from '../../src/engine/util/deferred.ts';
 import type { CheckpointRow } from '../../src/storage/tables.ts';
 import { ackAll, nackAll, nackNext, tasksOf } from '../support/queue.ts';
 import { times } from '../support/times.ts';
@@ -218,17 +219,17 @@ test('leases are refused when their topics fill the memory, and settlements free
 
 test('the prefixes of topics without leases do not count as memory of leases (Q10)', async () => {
   const { server, queue } = await started({ topicBytes: 256 * 1024 });
-  let leasing: Promise<readonly LeasedTask[]> | undefined;
   await fill(queue, namesOf('held/', 50));
   await queue.lease({ topics: ['held/*'], max: 50 });
   await fill(queue, ['good/a']);
   // These topics overfill the memory until their commit is durable.
   const deep = namesOf('deep/', 100).map((name) => ({ topic: `${name}/a/b/c/d/e/f/g`, payload: 1 }));
-  vi.spyOn(server.store, 'commit').mockImplementationOnce(async (...args) => {
-    leasing = queue.lease({ topics: ['good/a'] });
-    return server.store.commit(...args);
-  });
-  await queue.enqueueMany(deep);
+  const [commit, stall] = [server.store.commit.bind(server.store), deferred<void>()];
+  server.store.commit = (...args) => stall.promise.then(() => commit(...args));
+  void queue.enqueueMany(deep);
+  await server.settle();
+  const leasing = queue.lease({ topics: ['good/a'] });
+  stall.resolve();
   expect(await leasing).toHaveLength(1);
 });
 

@@ -21,8 +21,9 @@ let runs = 0;
 
 // ── steps ───────────────────────────────────────────────────────────────────────────────────────────────────────────
 
-const NAMES = ['a', 'a/1', 'ab', 'b', 'b/1', 'ba', 'c'];
-const PREFIXES = ['a', 'a/', 'b', 'ab', 'c'];
+const NAMES = ['a', 'a/1', 'a/b/1', 'ab/1', 'b/', 'b/1', 'c/1'];
+const KEY_PREFIXES = ['a/', 'a/b/', 'ab/', 'b/', 'c/'];
+const PREFIXES = ['a', 'a/', 'a/b', 'b/', 'c'];
 
 const name = fc.constantFrom(...NAMES);
 const index = fc.nat(20);
@@ -289,7 +290,7 @@ describe('a key for some topics', () => {
   it('gets the same answers with and without other tenants', { timeout: 120_000 }, async () => {
     await fc.assert(
       fc.asyncProperty(
-        fc.uniqueArray(fc.constantFrom(...PREFIXES), { minLength: 1, maxLength: 3 }),
+        fc.uniqueArray(fc.constantFrom(...KEY_PREFIXES), { minLength: 1, maxLength: 3 }),
         fc.array(step, { minLength: 20, maxLength: 60 }),
         async (some, steps) => {
           // Each run uses new names. Both queues have the same leftovers of earlier runs within the key's prefixes.
