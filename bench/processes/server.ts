@@ -37,7 +37,7 @@ async function open(store: string, port: number): Promise<void> {
   const { openLocalQueue } = await built<typeof import('../../src/open.ts')>('open.js');
   const opened = await openLocalQueue({ store });
   queue = opened;
-  const leasedCount = () => opened.leasedCount;
+  const leasedCount = (mostPerKey: number) => opened.leasedCount(mostPerKey);
   const server = await createServer(opened, { ...('peers' in opened ? { peers: opened.peers } : {}), leasedCount });
   server.app.post(
     '/empty/:topic/tasks',

@@ -129,8 +129,8 @@ export class ClusterQueue extends RoutedQueue implements Queue {
     return this.#self.session?.queue.measures() ?? new Measures();
   }
 
-  get leasedCount(): number {
-    return this.#self.session?.queue.leasedCount ?? 0;
+  leasedCount(mostPerKey?: number): number {
+    return this.#self.session?.queue.leasedCount(mostPerKey) ?? 0;
   }
 
   busiest: Queue['busiest'] = async () => this.#self.joined.queue.busiest();
@@ -143,7 +143,7 @@ export class ClusterQueue extends RoutedQueue implements Queue {
     const { listenForPeers } = await import('./embedded-rpc-server.ts');
     const { url, close } = await listenForPeers(this.peers, host, port, this.#self.warn);
     this.#closeListener = close;
-    const step = async () => this.leasedCount > 0 && this.endLeasesOfKeys(await this.keys.ended());
+    const step = async () => this.leasedCount() > 0 && this.endLeasesOfKeys(await this.keys.ended());
     const job = { action: 'release the leases of revoked keys', pauseMs: 1_000, step };
     this.#revocations = new PeriodicJob(job, this.#self.env, this.#self.warn);
     this.#revocations.start();

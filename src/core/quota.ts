@@ -1,4 +1,5 @@
 /** Limits on tasks and leases: how many tasks can wait in a topic, and how much of a budget one API key may use. */
+import { KEY_SHARE } from './bounds.ts';
 import { QueueError } from './errors.ts';
 import type { TopicSettings } from './settings.ts';
 
@@ -35,6 +36,13 @@ export function refusalOf(settings: TopicSettings, { tasks, bytes }: Waiting, si
  */
 export const roomInShare = ({ limit, share }: { limit: number; share: number }, own: number, total: number): number =>
   Math.ceil((limit - (total - own)) * share) - own;
+
+/**
+ * The most that one API key's leases count towards a budget (Q10). Shares are checked when a lease is granted, but a
+ * key can exceed its share later: a server inherits the key's leases from a peer, or the key's topics grow. Counting
+ * all of that would let the key shut out the others.
+ */
+export const mostCountedOf = (limit: number): number => Math.ceil(limit * KEY_SHARE.allTopics);
 
 /**
  * Returns a lease call's prefetch count (`ahead`) after its `max` was lowered to `room`. Prefetched tasks are cut

@@ -210,7 +210,8 @@ export class Engine {
     const state = new State(residents, derived, this.owns);
     this.derived = derived;
     this.state = state;
-    this.scheduler = new Scheduler(state.topics, new Retention(state, store), env, {
+    const retention = new Retention(state, store, () => this.memory.isTightOnLeases);
+    this.scheduler = new Scheduler(state.topics, retention, env, {
       ...on,
       woken: () => void this.commits.join(),
       admits: (topic) => this.feeder.admits(topic),
@@ -243,7 +244,7 @@ export class Engine {
     this.emptyPrefixes = new TimerQueue(env, on.emptyPrefixesDue);
     this.timerReader = new TimerReader(this, on.shardsDue);
     this.feeder = new Feeder(this, on.readFailed);
-    this.memory = new MemoryBudget(residents, this.schedules);
+    this.memory = new MemoryBudget(residents, this.schedules, this.leases);
     this.topicScan = new TopicScan(state, this.scheduler, this.steps, env);
     this.queryCache = new QueryCache(env.monotonic);
     this.writeAhead = new ContentWriteAhead(store, env.monotonic);

@@ -304,9 +304,9 @@ export class EngineQueue extends QueueBase implements Queue {
     return this.#engine.measures;
   }
 
-  /** The number of leased tasks. */
-  get leasedCount(): number {
-    return this.#engine.state.prefixes.leased;
+  /** See `LeaseIndex.count`. */
+  leasedCount(mostPerKey = Number.POSITIVE_INFINITY): number {
+    return this.#engine.leases.count(mostPerKey);
   }
 
   busiest: Queue['busiest'] = () => this.#run(() => busiest(this.#engine));

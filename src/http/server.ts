@@ -51,8 +51,8 @@ export interface ServerOptions extends HostRules {
   readonly maxBodyBytes?: number;
   /** The limits on concurrent work: memory, tasks and connections. The defaults are in `overload/sizing.ts`. */
   readonly budgets?: Partial<BudgetLimits>;
-  /** Returns the number of leased tasks, faster than `queue.status()`. */
-  readonly leasedCount?: () => number;
+  /** Returns the number of leased tasks, faster than `queue.status()`. See the constructor of `Budgets`. */
+  readonly leasedCount?: (mostPerKey: number) => number;
   readonly timeouts?: Timeouts;
   /** See `Environment.msSinceStall`. Default: the process never stalls. */
   readonly msSinceStall?: () => number;

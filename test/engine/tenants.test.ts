@@ -262,3 +262,32 @@ test('callers without a key queue a bounded number of searches, and a stop does 
   expect(await first).toBe('shutting-down');
   expect(reads.mock.calls.length).toBeLessThan(20);
 });
+
+test("a key's inherited leases leave room for other keys, however many they are", async () => {
+  const server = await started();
+  await fill(server.queue, ['evil/a', 'good'], 560);
+  await server.queue.lease({ topics: ['evil/a'], max: 560, leaseMs: 600 * MINUTE, key: EVIL });
+  // The leases now exceed both the limit of tasks and the memory budget.
+  const [queue, limit] = [await restart(server), 400];
+  await server.pass(1_000);
+  await expect(queue.lease({ topics: ['evil/a'], key: { ...EVIL, limit } })).rejects.toMatchObject({ code: 'busy' });
+  for (let call = 0; call < 2; call++)
+    expect(await queue.lease({ topics: ['good'], key: { ...GOOD, limit } })).toHaveLength(1);
+  expect([server.queue.leasedCount(), server.queue.leasedCount(300)]).toEqual([562, 302]);
+});
+
+test('the topics in which a key holds leases cannot outgrow the budget by trim marks', async () => {
+  const { server, queue } = await started({ topicBytes: 256 * 1024 });
+  const [topics, retentionMs] = [namesOf('evil/', 14), 16 * MINUTE];
+  await queue.configure('evil/*', { retentionMs });
+  await fill(queue, [...topics, 'good']);
+  await queue.lease({ topics: ['evil/*'], max: topics.length, leaseMs: 600 * MINUTE, key: EVIL });
+  for (let round = 0; round < 16; round++) {
+    for (let priority = 0; priority < 10; priority++) await fill(queue, topics, 1, { priority, ttlMs: 1 });
+    await server.pass(MINUTE + 1_000);
+  }
+  expect(queue.status().topicMemory).toBeLessThan(0.8);
+  expect(await queue.lease({ topics: ['good'], key: GOOD })).toHaveLength(1);
+  await server.pass(2 * retentionMs);
+  expect(await server.store.readRange('task', { topic: topics[0]!, tier: 0, id: 0 }, 10)).toEqual([]);
+});

@@ -124,7 +124,7 @@ export async function serve(flags: Flags, env: Environment): Promise<void> {
         tasks: settings.maxTasks,
         connections: settings.maxConnections,
       },
-      leasedCount: () => queue.leasedCount,
+      leasedCount: (mostPerKey) => queue.leasedCount(mostPerKey),
       msSinceStall,
       // Accepts any Host header if calls need API keys. The Host check only stops DNS rebinding, which keys stop too.
       anyHost: asksForKeys,

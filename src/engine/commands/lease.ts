@@ -13,7 +13,7 @@ import { ANSWER_BYTES, ORDERED_LEASE_TASKS, TIERS } from '../../core/bounds.ts';
 import { QueueError } from '../../core/errors.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { formatLeaseToken } from '../../core/lease-token.ts';
-import { aheadWithin, roomInShare } from '../../core/quota.ts';
+import { aheadWithin, mostCountedOf, roomInShare } from '../../core/quota.ts';
 import type { TaskRow } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
 import { allowsPrefetch, type Selection, turnsLeft } from '../scheduling/ready-topics.ts';
@@ -129,7 +129,7 @@ export function lease(engine: Engine, asked: CheckedLease, loads = 0): readonly 
 
 /** Lowers `max` to the number of leases that the caller's API key may still take (Q10). @throws QueueError `busy` */
 function withinKeyShare(engine: Engine, request: CheckedLease): CheckedLease {
-  const { state, leases } = engine;
+  const { leases } = engine;
   const { key, max, ahead } = request;
   if (key === undefined) return request;
   if (!mayPinMore(engine, request)) {
@@ -139,7 +139,7 @@ function withinKeyShare(engine: Engine, request: CheckedLease): CheckedLease {
     );
   }
   const own = leases.countOf(key.id);
-  const room = roomInShare(key, own, state.prefixes.leased);
+  const room = roomInShare(key, own, leases.count(mostCountedOf(key.limit)));
   if (room >= max) return request;
   if (room > 0) return { ...request, max: room, ahead: aheadWithin(room, max, ahead) };
   throw new QueueError(
@@ -152,8 +152,8 @@ function withinKeyShare(engine: Engine, request: CheckedLease): CheckedLease {
  * Whether the caller's API key may lease from one more topic. A lease keeps its topic in memory, and each key has only
  * a share of that memory.
  */
-const mayPinMore = ({ leases, memory }: Engine, { key }: CheckedLease): boolean =>
-  key === undefined || memory.fitsKeyShare(key.share, leases.pinnedBytesOf(key.id), leases.pinnedBytes);
+const mayPinMore = ({ memory }: Engine, { key }: CheckedLease): boolean =>
+  key === undefined || memory.fitsKeyShare(key);
 
 /**
  * Fails a call whose topics are all unusable, so that the worker does not just see an empty answer.

@@ -37,6 +37,7 @@ export class LeaseIndex {
   readonly #byLog = new Map<Log, Map<number, Lease>>();
   readonly #byKey = new Map<string, Holdings>();
   readonly #pinned = new Map<Topic, PinnedTopic>();
+  #size = 0;
 
   add(log: Log, row: TaskRow): void {
     assertLease(row);
@@ -45,6 +46,7 @@ export class LeaseIndex {
     const lease = { topic: log.topic.name, tier, id, worker, leaseId, leasedAt, key: keyOfLease(leaseId) };
     const leases = this.#byLog.get(log) ?? new Map<number, Lease>();
     if (leases.size === 0) this.#byLog.set(log, leases);
+    if (!leases.has(id)) this.#size++;
     leases.set(id, lease);
     this.#count(log.topic, lease, 1);
   }
@@ -54,6 +56,7 @@ export class LeaseIndex {
     const lease = leases?.get(id);
     if (leases === undefined || lease === undefined) return;
     leases.delete(id);
+    this.#size--;
     if (leases.size === 0) this.#byLog.delete(log);
     this.#count(log.topic, lease, -1);
   }
@@ -86,6 +89,25 @@ export class LeaseIndex {
   /** An upper bound for the memory of the topics in which a key has leases. */
   pinnedBytesOf(key: string): number {
     return this.#byKey.get(key)?.bytes ?? 0;
+  }
+
+  /**
+   * The number of leases, with at most `mostPerKey` of each API key. It leaves out the topics that a new owner has not
+   * loaded yet, because their keys are unknown.
+   */
+  count(mostPerKey: number): number {
+    return this.#size - (this.#size > mostPerKey ? this.#beyond('count', mostPerKey) : 0);
+  }
+
+  /** The part of `pinnedBytes` that keys hold beyond `most` each. */
+  pinnedBytesBeyond(most: number): number {
+    return this.pinnedBytes > most ? this.#beyond('bytes', most) : 0;
+  }
+
+  #beyond(what: keyof Holdings, most: number): number {
+    let sum = 0;
+    for (const holdings of this.#byKey.values()) sum += Math.max(0, holdings[what] - most);
+    return sum;
   }
 
   *of({ logs }: Topic): Generator<Lease> {

@@ -38,8 +38,15 @@ export function hasOpenMark(log: Log, settledAt: number): boolean {
 export class Retention {
   readonly #state: State;
   readonly #store: Pick<Store, 'segmentSize' | 'trimRows' | 'fitTrim'>;
+  readonly #isTightOnLeases: () => boolean;
 
-  constructor(state: State, store: Pick<Store, 'segmentSize' | 'trimRows' | 'fitTrim'>) {
+  /** @param isTightOnLeases see `MemoryBudget.isTightOnLeases` */
+  constructor(
+    state: State,
+    store: Pick<Store, 'segmentSize' | 'trimRows' | 'fitTrim'>,
+    isTightOnLeases: () => boolean,
+  ) {
+    this.#isTightOnLeases = isTightOnLeases;
     this.#state = state;
     this.#store = store;
   }
@@ -53,9 +60,13 @@ export class Retention {
       const at = Math.max(last.at, Math.ceil(now - windowMs(log)));
       this.#setMarks(log, log.marks.with(-1, { ...last, at, spanMs: spanUntil(log, at, now) }));
     } else if (log.completionCursor > log.trimmed || this.#hasSegmentsBetweenCursors(log)) {
+      // A topic with leases cannot be evicted, so it must not grow when memory is tight (Q10). The new mark then takes
+      // over the tasks of the last one, which are deleted later. The first mark stays, so that deletion goes on.
+      const mustNotGrow = log.marks.length > 1 && log.topic.hasLeases && this.#isTightOnLeases();
+      const kept = mustNotGrow ? log.marks.slice(0, -1) : log.marks;
       this.#setMarks(
         log,
-        log.marks.concat({ at: now, spanMs: spanUntil(log, now, now), to: log.completionCursor, segments: null }),
+        kept.concat({ at: now, spanMs: spanUntil(log, now, now), to: log.completionCursor, segments: null }),
       );
     }
   }

@@ -8,7 +8,7 @@
 import { mayUse } from '../../core/api-key.ts';
 import { QueueError } from '../../core/errors.ts';
 import { KNOBS } from '../../core/knobs.ts';
-import { roomInShare } from '../../core/quota.ts';
+import { mostCountedOf, roomInShare } from '../../core/quota.ts';
 import type { Residents } from './residents.ts';
 
 const MIB = 1024 * 1024;
@@ -52,12 +52,21 @@ export const memoryLimitsOf = (heapBytes: number): MemoryLimits => ({
   topicBytes: Math.floor(Math.min(MAX_TOPIC_BYTES, heapBytes / 4)),
 });
 
+/** The memory that the leases of API keys keep from being evicted. See `LeaseIndex`. */
+interface KeyLeases {
+  readonly pinnedBytes: number;
+  pinnedBytesOf(key: string): number;
+  pinnedBytesBeyond(most: number): number;
+}
+
 export class MemoryBudget {
   readonly #limitBytes: number;
   readonly #residents: Residents;
   readonly #schedules: { readonly size: number };
+  readonly #leases: KeyLeases;
 
-  constructor(residents: Residents, schedules: { readonly size: number }) {
+  constructor(residents: Residents, schedules: { readonly size: number }, leases: KeyLeases) {
+    this.#leases = leases;
     this.#limitBytes = Math.max(MIN_PINNED_BYTES, residents.limits.topicBytes);
     this.#residents = residents;
     this.#schedules = schedules;
@@ -72,6 +81,11 @@ export class MemoryBudget {
     return this.#residents.bytes >= this.#limitBytes / 2;
   }
 
+  /** Whether topics with leases take at least half of the budget. If so, they get no further trim marks. */
+  get isTightOnLeases(): boolean {
+    return this.#residents.pinnedBytes >= this.#limitBytes / 2;
+  }
+
   /** Whether resident topics exceed their budget so far that a load should wait for an eviction. */
   isOverfull(maySkip = false): boolean {
     const { bytes, leavingBytes } = this.#residents;
@@ -79,12 +93,13 @@ export class MemoryBudget {
   }
 
   /**
-   * Checks that the topics with leases, which cannot be evicted, still fit into the budget.
+   * Checks that the topics with leases, which cannot be evicted, still fit into the budget. What one key holds far
+   * beyond its share does not count, until the memory is overfull.
    * @throws QueueError `busy`
    */
   checkRoomForLeases(): void {
     const bytes = this.#residents.pinnedBytes;
-    if (bytes < this.#limitBytes) return;
+    if (bytes < Math.min(this.#limitBytes + this.#uncountedBytes, this.#overfullBytes(true))) return;
     throw new QueueError('busy', `${this.#describe('more leases', bytes)}, or settle some leases`);
   }
 
@@ -97,6 +112,10 @@ export class MemoryBudget {
     return this.#residents.pinnedBytes > this.#overfullBytes(maySkip) + KNOBS.stepBytes;
   }
 
+  get #uncountedBytes(): number {
+    return this.#leases.pinnedBytesBeyond(mostCountedOf(this.#limitBytes));
+  }
+
   #overfullBytes(maySkip: boolean): number {
     return this.#limitBytes * OVERFULL_SHARE[maySkip ? 'skippable' : 'needed'];
   }
@@ -104,10 +123,9 @@ export class MemoryBudget {
   /**
    * Whether the topics in which an API key holds leases fit into the key's share of the budget. The share keeps one
    * tenant from using up the budget, which would block the leases of all others.
-   * @param ownBytes the memory that this key's leases keep from being evicted
-   * @param totalBytes that memory for the leases of all keys
    */
-  fitsKeyShare(share: number, ownBytes: number, totalBytes: number): boolean {
+  fitsKeyShare({ id, share }: { readonly id: string; readonly share: number }): boolean {
+    const [ownBytes, totalBytes] = [this.#leases.pinnedBytesOf(id), this.#leases.pinnedBytes - this.#uncountedBytes];
     return ownBytes === 0 || roomInShare({ limit: this.#limitBytes, share }, ownBytes, totalBytes) > 0;
   }
 

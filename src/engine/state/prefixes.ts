@@ -196,13 +196,6 @@ export class Prefixes {
     return sumOfShards([...this.#roots.values()]);
   }
 
-  /** The number of leased tasks on this server. Each lease call reads it, so it avoids the slower `sums.leased`. */
-  get leased(): number {
-    let leased = 0;
-    for (const root of this.#roots.values()) leased += root.leased;
-    return leased;
-  }
-
   /**
    * The lanes that this server's shards have ever used, as a bit set. A lane is a section of the active index (see
    * `storage/indexes.ts`).

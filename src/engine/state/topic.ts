@@ -343,7 +343,8 @@ export class Topic {
 
   /**
    * An upper bound for the memory that this topic and its prefixes take while a lease keeps them resident. It assumes
-   * that the topic will get its own settings, and a log in every tier. It leaves out future trim marks.
+   * that the topic will get its own settings, and a log in every tier. Future trim marks are left out,
+   * because `Retention` stops adding them when leases take much memory.
    */
   get maxPinnedBytes(): number {
     const growth = (DELAYED_TIER + 1 - this.logs.length) * BYTES.log + (this.row === null ? BYTES.config : 0);

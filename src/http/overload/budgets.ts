@@ -10,7 +10,9 @@
  * - Enqueues use at most a quarter of the task budget, and almost none while lease calls lack capacity. Otherwise,
  *   under overload, tasks would pile up faster than workers can lease them.
  */
+
 import { QueueError } from '../../core/errors.ts';
+import { mostCountedOf } from '../../core/quota.ts';
 import { REFUSAL_REASONS, type RefusalReason } from '../../core/refusals.ts';
 import { type Account, Accounts, BUDGET_NAMES, type Holding } from './key-accounts.ts';
 import type { BudgetLimits } from './sizing.ts';
@@ -109,12 +111,13 @@ export class Budgets {
 
   /**
    * Creates the budgets of one server.
-   * @param leasedCount returns the number of leased tasks. It must be fast, because each enqueue and lease calls it
+   * @param leasedCount returns the number of leased tasks, with at most `mostPerKey` of each API key. It must be fast,
+   * because each enqueue and lease calls it
    * @param refused called for each refusal
    */
   constructor(
     limits: BudgetLimits,
-    leasedCount: () => number,
+    leasedCount: (mostPerKey: number) => number,
     refused: (reason: RefusalReason) => void = () => {},
     accounts = new Accounts(false),
   ) {
@@ -124,7 +127,7 @@ export class Budgets {
     this.limits = limits;
     this.input = new MemoryPool('input', inputBytes);
     this.rest = new MemoryPool('rest', limits.memoryBytes - inputBytes);
-    this.#leasedCount = leasedCount;
+    this.#leasedCount = () => leasedCount(mostCountedOf(limits.tasks));
   }
 
   usage(): BudgetUsage {

@@ -51,7 +51,7 @@ export async function startFilled(
   await fill(queue, skip);
   await skip(Math.max(0, Date.now() - environment.now()));
   const server = await createServer(queue, {
-    leasedCount: () => queue.leasedCount,
+    leasedCount: (mostPerKey) => queue.leasedCount(mostPerKey),
     ...(needsKeys && { keys: queue.keys }),
   });
   return {
