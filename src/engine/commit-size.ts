@@ -17,6 +17,8 @@ export const MAX_WRITTEN_BYTES = 10 * 1024 * 1024;
 const ROW_BYTES = 300;
 /** The estimated size of a checkpoint, or of the sums of a prefix. */
 const COUNTS_BYTES = 150;
+/** Rewritten large rows fill a local commit at this fraction of a step's limit, so that each step is sent at once. */
+const FULL_COMMIT_OF_STEP = 1 / 2;
 const TEXTS = ['metadata', 'history', 'reason', 'messageId', 'worker', 'settings', 'value'] as const;
 /** The key columns. A commit includes them for each row, even if they have not changed. */
 const KEYS = ['topic', 'key'] as const;
@@ -70,7 +72,8 @@ export const trimBytes = ({ trimmedRows }: State, trimRows: number): number =>
 
 /**
  * Converts the large tasks that the latest decision has changed into bytes of a local commit, as `trimBytes` does. A
- * change of one column is quick to decide, but the store writes the whole row. `stepLimit` bytes count as a full commit.
+ * change of one column is quick to decide, but the store writes the whole row.
+ * @param stepLimit the most bytes of large rows in one step
  */
 export function rewriteBytes({ changedRows }: State, stepLimit: number): number {
   let total = 0;
@@ -78,7 +81,7 @@ export function rewriteBytes({ changedRows }: State, stepLimit: number): number 
     const bytes = change.table === 'task' && change.before && change.after ? stepBytes(change.after) : 0;
     if (bytes > KNOBS.largeRowBytes) total += bytes;
   }
-  return total * Math.ceil(KNOBS.recordBytes / stepLimit);
+  return total * Math.ceil(KNOBS.recordBytes / (stepLimit * FULL_COMMIT_OF_STEP));
 }
 
 function inlineBytesOf(changes: readonly Change[]): number {

@@ -289,7 +289,7 @@ export class Engine {
           workingSet?.unpin();
           releaseContent = this.writeAhead.end(decide);
           writtenBytes += commits.isRemote ? contentReserve(state) : trimBytes(state, this.store.trimRows);
-          if (this.steps.areShort) writtenBytes += rewriteBytes(state, this.steps.bytes / 2);
+          if (this.steps.areShort) writtenBytes += rewriteBytes(state, this.steps.bytes);
           if (needsCommit(answer) || !commits.isRemote) await commits.join(writtenBytes);
           // Starts a commit without waiting for it. It is needed to store the changes, or to free memory: eviction runs
           // only after commits.

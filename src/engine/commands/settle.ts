@@ -136,18 +136,21 @@ async function settleInSteps(engine: Engine, items: readonly Item[], results: Re
 }
 
 /** The size of a report's task, if it is large. Each report rewrites the whole row, even an extension. */
-function rewrittenBytesOf({ state }: Engine, { token: { place } }: Item): number {
+function largeRowBytesOf({ state }: Engine, { token: { place } }: Item): number {
   const limit = largeBytesOf(state.topics, place);
   const row = limit > 0 ? state.peek('task', place) : null;
   return row ? stepBytes(row) : limit;
 }
+
+/** Reports count as long work if their large rows exceed this fraction of a step's limit. */
+const LONG_WORK_OF_STEP = 1 / 8;
 
 /**
  * Whether reports rewrite so much that they count as long work. The size of a call does not tell: a small one can
  * extend many large tasks (Q10).
  */
 const rewritesMuch = (engine: Engine, items: readonly Item[]): boolean =>
-  items.reduce((sum, item) => sum + rewrittenBytesOf(engine, item), 0) > engine.steps.bytes / 8;
+  items.reduce((sum, item) => sum + largeRowBytesOf(engine, item), 0) > engine.steps.bytes * LONG_WORK_OF_STEP;
 
 /**
  * Answers the reports that are left after `settleInSteps` has failed with `error`.
@@ -203,7 +206,7 @@ function settleStep(engine: Engine, items: readonly Item[], maxItems: number) {
     sorted.slice(0, maxItems),
     (item) => taskBytesOf(state, item, counted) + replacedBytesOf(state, item),
   );
-  const step = steps.areShort ? withinBytes(fitting, (item) => rewrittenBytesOf(engine, item), steps.bytes) : fitting;
+  const step = steps.areShort ? withinBytes(fitting, (item) => largeRowBytesOf(engine, item), steps.bytes) : fitting;
   state.need(
     'task',
     step.map(({ token }) => token.place),
