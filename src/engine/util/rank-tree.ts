@@ -2,8 +2,9 @@
  * A rank tree is a search tree that is sorted by name. Among the items whose names start with a prefix, it finds those
  * with the lowest ranks.
  *
- * It is a treap (Seidel and Aragon, «Randomized search trees», 1996). Each node also stores the lowest rank in its
- * subtree, so a best-first search visits only the paths to its results.
+ * It is an AVL tree (Knuth, «The Art of Computer Programming», vol. 3, 6.2.3), so its depth is logarithmic whichever
+ * names callers choose (Q10). Each node also stores the lowest rank in its subtree, so a best-first search visits only
+ * the paths to its results.
  */
 import TinyQueue from 'tinyqueue';
 
@@ -15,8 +16,8 @@ interface Node<T> {
   readonly item: T;
   /** A search returns the items with the lowest ranks first. */
   readonly rank: number;
-  /** A pseudo-random number that is at least as high as those of the node's children. This keeps the tree balanced. */
-  readonly priority: number;
+  /** The number of nodes on the longest path from this node down to a leaf. */
+  height: number;
   lowestRank: number;
   left: Node<T> | null;
   right: Node<T> | null;
@@ -24,16 +25,10 @@ interface Node<T> {
 
 export class RankTree<T extends Named> {
   root: Node<T> | null = null;
-  /** The state of a xorshift generator (Marsaglia, 2003). */
-  #random = 1;
 
   /** Adds an item. The tree must not contain an item of the same name. */
   add(item: T, rank: number): void {
-    this.#random ^= this.#random << 13;
-    this.#random ^= this.#random >>> 17;
-    this.#random ^= this.#random << 5;
-    const node = { item, rank, priority: this.#random >> 2, lowestRank: rank, left: null, right: null };
-    this.root = insert(this.root, node);
+    this.root = insert(this.root, { item, rank, height: 1, lowestRank: rank, left: null, right: null });
   }
 
   /** Removes an item, which must be in the tree. */
@@ -113,37 +108,46 @@ export class RankSearch<T extends Named> {
 /** Inserts a node into a subtree, and returns the subtree's new root. */
 function insert<T extends Named>(root: Node<T> | null, node: Node<T>): Node<T> {
   if (root === null) return node;
-  if (node.item.name < root.item.name) {
-    const child = insert(root.left, node);
-    if (child.priority <= root.priority) return link(root, child, root.right);
-    return link(child, child.left, link(root, child.right, root.right));
-  }
-  const child = insert(root.right, node);
-  if (child.priority <= root.priority) return link(root, root.left, child);
-  return link(child, link(root, root.left, child.left), child.right);
+  if (node.item.name < root.item.name) return rebalance(root, insert(root.left, node), root.right);
+  return rebalance(root, root.left, insert(root.right, node));
 }
 
 /** Removes an item from a subtree, and returns the subtree's new root. */
 function remove<T extends Named>(root: Node<T>, item: T): Node<T> | null {
-  if (root.item === item) return merge(root.left, root.right);
-  if (item.name < root.item.name) return link(root, remove(root.left!, item), root.right);
-  return link(root, root.left, remove(root.right!, item));
-}
-
-/** Joins two subtrees. All names of `left` come before those of `right`. */
-function merge<T extends Named>(left: Node<T> | null, right: Node<T> | null): Node<T> | null {
+  const { left, right } = root;
+  if (item.name < root.item.name) return rebalance(root, remove(left!, item), right);
+  if (item !== root.item) return rebalance(root, left, remove(right!, item));
   if (left === null || right === null) return left ?? right;
-  if (left.priority > right.priority) return link(left, left.left, merge(left.right, right));
-  return link(right, merge(left, right.left), right.right);
+  let successor = right;
+  while (successor.left !== null) successor = successor.left;
+  return rebalance(successor, left, remove(right, successor.item));
 }
 
-/** Sets the children of a node, and recomputes its lowest rank. */
-function link<T extends Named>(node: Node<T>, left: Node<T> | null, right: Node<T> | null): Node<T> {
+const heightOf = (node: Node<unknown> | null): number => node?.height ?? 0;
+
+/** Like `link`, but rotates if the heights of the children differ by two. Returns the subtree's new root. */
+function rebalance<T>(node: Node<T>, left: Node<T> | null, right: Node<T> | null): Node<T> {
+  if (left !== null && left.height > heightOf(right) + 1) {
+    const { left: outer, right: inner } = left;
+    if (inner === null || inner.height <= heightOf(outer)) return link(left, outer, link(node, inner, right));
+    return link(inner, link(left, outer, inner.left), link(node, inner.right, right));
+  }
+  if (right !== null && right.height > heightOf(left) + 1) {
+    const { right: outer, left: inner } = right;
+    if (inner === null || inner.height <= heightOf(outer)) return link(right, link(node, left, inner), outer);
+    return link(inner, link(node, left, inner.left), link(right, inner.right, outer));
+  }
+  return link(node, left, right);
+}
+
+/** Sets the children of a node, and recomputes its height and its lowest rank. */
+function link<T>(node: Node<T>, left: Node<T> | null, right: Node<T> | null): Node<T> {
   let lowest = node.rank;
   if (left !== null && left.lowestRank < lowest) lowest = left.lowestRank;
   if (right !== null && right.lowestRank < lowest) lowest = right.lowestRank;
   node.left = left;
   node.right = right;
+  node.height = 1 + Math.max(heightOf(left), heightOf(right));
   node.lowestRank = lowest;
   return node;
 }
