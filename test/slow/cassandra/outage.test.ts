@@ -37,7 +37,8 @@ describe.skipIf(fault !== null)(`an outage of the node${fault === null ? '' : ` 
     node.kill('SIGKILL');
     await node.ended;
     // If a heartbeat was in flight at the kill, calls first wait for it, and end with `outcome-unknown`.
-    const probe = () => queue.resume('other').catch((error: QueueError) => error.code);
+    // The probe uses a resident topic. For another, the read would fail at once, whatever has become of that commit.
+    const probe = () => queue.resume('t').catch((error: QueueError) => error.code);
     await expect.poll(probe, PATIENCE).toBe('store-unavailable');
 
     await expect(queue.lease({ topics: ['t'] })).rejects.toMatchObject({ code: 'store-unavailable' });
