@@ -10,9 +10,11 @@ import { Feeder } from '../../src/engine/parking/feeder.ts';
 import { Newcomers } from '../../src/engine/parking/newcomers.ts';
 import { LeaseWaiters } from '../../src/engine/scheduling/lease-waiters.ts';
 import { StepScheduler } from '../../src/engine/scheduling/step-scheduler.ts';
+import { deferred } from '../../src/engine/util/deferred.ts';
 import type { TaskRow } from '../../src/storage/tables.ts';
 import { setKnobs } from '../simulation/world/knobs.ts';
 import { ackAll, releaseAll } from '../support/queue.ts';
+import { times } from '../support/times.ts';
 import { fill, MINUTE, NO_ROOM, namesOf, restart } from './support/parking.ts';
 import { started } from './support/server.ts';
 
@@ -176,6 +178,27 @@ test("a new topic visits only a few of one key's many searches, and evicts none 
   await queue.enqueue('none/new', { payload: 1 });
   expect(visits).toHaveBeenCalledTimes(KNOBS.feedsPerTopic);
   expect(visits.mock.contexts).toContain(ofGood);
+});
+
+test("a new topic visits only a few of one key's many searches, also while they all wait to read the index", async () => {
+  const { queue, store } = await withParkedTopics();
+  const stem = `evil/${'a'.repeat(200)}`;
+  const [readActive, mayRead] = [store.readActive.bind(store), deferred<void>()];
+  vi.spyOn(store, 'readActive').mockImplementation((...args) => mayRead.promise.then(() => readActive(...args)));
+  const searches = times(200, (at) => queue.lease({ topics: [`${stem.slice(0, at + 5)}*`], key: EVIL }));
+  const visits = vi.spyOn(Newcomers.prototype, 'add');
+  await queue.enqueue(stem, { payload: 1 });
+  expect(visits).toHaveBeenCalledTimes(KNOBS.feedsPerTopic);
+  mayRead.resolve();
+  expect((await Promise.all(searches)).flat()).toHaveLength(1);
+});
+
+test('each search waits for a slice of long work while a tenant is active', async () => {
+  const { server } = await withParkedTopics();
+  const queue = await restart(server, { ...NO_ROOM, isTenantActive: () => true });
+  const turns = vi.spyOn(StepScheduler.prototype, 'turn');
+  await queue.lease({ topics: prefixesOf('evil/', 100), key: EVIL });
+  expect(turns.mock.calls.length).toBeGreaterThanOrEqual(100);
 });
 
 test('the commits of other calls do not multiply the time that woken calls get in each turn', async () => {

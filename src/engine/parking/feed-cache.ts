@@ -34,6 +34,8 @@ interface KeyShare {
 export class FeedCache {
   readonly #feeds = new Map<string, Feed>();
   readonly #byPrefix = new PrefixIndex<Feed>();
+  /** The feeds that `#byPrefix` lacks until their index read has ended, so that changes of topics skip them. */
+  readonly #detached = new Set<Feed>();
   readonly #byKey = new Map<string, KeyShare>();
   /** The API key that each feed counts towards. An evicted feed keeps its entry, because it may still be reading. */
   readonly #shareOf = new WeakMap<Feed, KeyShare>();
@@ -60,7 +62,8 @@ export class FeedCache {
 
   /**
    * Returns the feeds whose prefix matches a topic. Each change of the topic may have to update all of them. To bound
-   * that work, this method evicts feeds if there are more than `KNOBS.feedsPerTopic` (Q10).
+   * that work, this method evicts feeds if there are more than `KNOBS.feedsPerTopic` (Q10). It only detaches a feed
+   * that reads or waits to read, because calls need the result.
    */
   of(topic: string): readonly Feed[] {
     const feeds = [...this.#byPrefix.of(topic)];
@@ -68,9 +71,12 @@ export class FeedCache {
     // Evicts from the API keys with the most feeds. Each key keeps `TIERS` feeds, because a lease by priority needs one
     // for each tier.
     const surplus = this.#oldestFirst(feeds, () => 1)
-      .filter(({ feed, ofKey }) => ofKey > TIERS && feed.stepping === null)
+      .filter(({ ofKey }) => ofKey > TIERS)
       .sort((a, b) => b.ofKey - a.ofKey);
-    for (const { feed } of surplus.slice(0, feeds.length - KNOBS.feedsPerTopic)) this.#evict(feed);
+    for (const { feed } of surplus.slice(0, feeds.length - KNOBS.feedsPerTopic)) {
+      if (feed.stepping === null) this.#evict(feed);
+      else this.#detach(feed);
+    }
     return [...this.#byPrefix.of(topic)];
   }
 
@@ -111,6 +117,15 @@ export class FeedCache {
   run(feed: Feed, step: () => Promise<void>): Promise<void> {
     const run = () => this.#steps.run(step);
     return this.#shareOf.get(feed)?.steps.run(run) ?? run();
+  }
+
+  /** Call it as soon as a feed's index read has ended. A detached feed may have missed topics, so it scans again. */
+  onStepEnded(feed: Feed): void {
+    if (this.#detached.delete(feed)) {
+      this.#byPrefix.add(feed.prefix, feed);
+      feed.invalidateAll();
+    }
+    this.makeRoom(this.sizeOf(feed));
   }
 
   /**
@@ -154,6 +169,11 @@ export class FeedCache {
       .toSorted((a, b) => this.#usedAt.get(b)! - this.#usedAt.get(a)!)
       .map(withSize)
       .reverse();
+  }
+
+  #detach(feed: Feed): void {
+    this.#byPrefix.delete(feed.prefix, feed);
+    this.#detached.add(feed);
   }
 
   #evict(feed: Feed): void {

@@ -309,10 +309,7 @@ export class Feeder {
     const { shards, scheduler } = this.#engine;
     const begin = prefix.slice(0, -1);
     const overlaps = (other: string): boolean => other.startsWith(begin) || begin.startsWith(other);
-    for (const feed of this.#feeds.all()) {
-      if (!overlaps(feed.prefix)) continue;
-      for (const shard of shards.served) feed.invalidate(shard);
-    }
+    for (const feed of this.#feeds.all()) if (overlaps(feed.prefix)) feed.invalidateAll();
     if (shards.areAllLoaded) return;
     scheduler.waiters.wakeAll(({ names, prefixes }) => prefixes.some(overlaps) || (names ?? []).some(overlaps));
   }
@@ -370,6 +367,8 @@ export class Feeder {
     if (feed.stepping !== null) return feed.stepping;
     const { env, scheduler, topicScan } = this.#engine;
     const step = async (): Promise<void> => {
+      // One call can queue thousands of index reads, so they count as long work beside tenants (Q10).
+      if (env.isTenantActive?.()) await topicScan.pause(feed.prefix);
       // Fails at once during a shutdown. The shutdown waits for all lease calls, and they may have queued thousands of
       // index reads.
       if (scheduler.waiters.isStopped) throw new QueueError('shutting-down');
@@ -377,7 +376,7 @@ export class Feeder {
     };
     feed.stepping = this.#feeds.run(feed, step).finally(() => {
       feed.stepping = null;
-      this.#feeds.makeRoom(this.#feeds.sizeOf(feed));
+      this.#feeds.onStepEnded(feed);
     });
     const goOn = async (): Promise<void> => {
       if (feed.isComplete) return;

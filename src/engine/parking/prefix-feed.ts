@@ -139,6 +139,11 @@ export class Feed {
     this.emptySteps = 0;
   }
 
+  /** Like `invalidate`, for all shards. */
+  invalidateAll(): void {
+    for (const shard of this.#rounds.keys()) this.invalidate(shard);
+  }
+
   leave(shard: number): void {
     this.#rounds.delete(shard);
     for (const [name, entry] of this.line) if (entry.shard === shard) this.line.delete(name);
