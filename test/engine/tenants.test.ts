@@ -129,6 +129,16 @@ test('a key is charged for a topic that grows after its first lease, also after 
   await expect(lease(1)).rejects.toMatchObject(refusal);
 });
 
+test('many keys that share a topic leave room for other keys, and each pays only for its own leases', async () => {
+  const { queue } = await started({ topicBytes: 1_000_000 });
+  await fill(queue, ['shared'], 1_000);
+  await fill(queue, namesOf('good/', 10));
+  const workers = times(100, (at) => ({ ...GOOD, id: String(at).padStart(12, '0') }));
+  expect(await queue.lease({ topics: ['shared'], max: 800, key: EVIL })).toHaveLength(800);
+  for (const key of [...workers, ...workers]) expect(await queue.lease({ topics: ['shared'], key })).toHaveLength(1);
+  expect(await queue.lease({ topics: ['good/*'], max: 10, key: GOOD })).toHaveLength(10);
+});
+
 test('a topic that becomes ordered again and again keeps a bounded number of retries in memory', async () => {
   const { server, queue } = await started();
   for (let round = 0; round < 4; round++) {

@@ -8,7 +8,7 @@
 import { keyOfLease } from '../../core/lease-token.ts';
 import type { TaskRow } from '../../storage/tables.ts';
 import { assertLease } from '../state/invariants.ts';
-import type { Log, Topic } from '../state/topic.ts';
+import { LEASED_TASK_BYTES, type Log, type Topic } from '../state/topic.ts';
 
 export interface Lease extends Pick<TaskRow, 'topic' | 'tier' | 'id' | 'worker'> {
   readonly leaseId: string;
@@ -17,13 +17,13 @@ export interface Lease extends Pick<TaskRow, 'topic' | 'tier' | 'id' | 'worker'>
   readonly key: string | null;
 }
 
-/** The leases of one API key, and the memory of the topics that these leases keep from being evicted. */
+/** The leases of one API key. `bytes` is their memory, and that of the topics that they keep from being evicted. */
 interface Holdings {
   count: number;
   bytes: number;
 }
 
-/** A topic in which API keys have leases. Each of these keys is charged for the whole topic. */
+/** A topic in which API keys have leases. Each of these keys is charged for the topic, and for its own leases. */
 interface PinnedTopic {
   /** `Topic.maxPinnedBytes` at the last change of the topic. */
   bytes: number;
@@ -32,7 +32,7 @@ interface PinnedTopic {
 }
 
 export class LeaseIndex {
-  /** The sum of `pinnedBytesOf` over all keys. */
+  /** Like `pinnedBytesOf`, for all keys together. A topic counts once, however many keys have leases in it. */
   pinnedBytes = 0;
   readonly #byLog = new Map<Log, Map<number, Lease>>();
   readonly #byKey = new Map<string, Holdings>();
@@ -70,8 +70,10 @@ export class LeaseIndex {
     const pinned = this.#pinned.get(topic);
     if (pinned === undefined) return;
     const growth = topic.maxPinnedBytes - pinned.bytes;
+    if (growth === 0) return;
     pinned.bytes += growth;
-    for (const holdings of growth === 0 ? [] : pinned.leases.keys()) this.#charge(holdings, growth);
+    this.pinnedBytes += growth;
+    for (const holdings of pinned.leases.keys()) holdings.bytes += growth;
   }
 
   has(log: Log | undefined, id: number, leaseId: string): boolean {
@@ -86,7 +88,7 @@ export class LeaseIndex {
     return this.#byKey.get(key)?.count ?? 0;
   }
 
-  /** An upper bound for the memory of the topics in which a key has leases. */
+  /** An upper bound for the memory of a key's leases, and of their topics. */
   pinnedBytesOf(key: string): number {
     return this.#byKey.get(key)?.bytes ?? 0;
   }
@@ -101,7 +103,8 @@ export class LeaseIndex {
 
   /** The part of `pinnedBytes` that keys hold beyond `most` each. */
   pinnedBytesBeyond(most: number): number {
-    return this.pinnedBytes > most ? this.#beyond('bytes', most) : 0;
+    // The keys' parts overlap if they share topics, so their sum can be too high.
+    return this.pinnedBytes > most ? Math.min(this.pinnedBytes - most, this.#beyond('bytes', most)) : 0;
   }
 
   #beyond(what: keyof Holdings, most: number): number {
@@ -125,19 +128,23 @@ export class LeaseIndex {
     if (holdings.count === 0) this.#byKey.set(key, holdings);
     holdings.count += by;
     if (holdings.count === 0) this.#byKey.delete(key);
-    const pinned = this.#pinned.get(topic) ?? { bytes: topic.maxPinnedBytes, leases: new Map() };
+    holdings.bytes += by * LEASED_TASK_BYTES;
+    this.pinnedBytes += by * LEASED_TASK_BYTES;
+    const pinned = this.#pinned.get(topic) ?? this.#pin(topic);
     const before = pinned.leases.get(holdings) ?? 0;
     if (before + by > 0) pinned.leases.set(holdings, before + by);
     else pinned.leases.delete(holdings);
-    if (before > 0 && before + by > 0) return;
-    this.#charge(holdings, by * pinned.bytes);
-    if (pinned.leases.size > 0) this.#pinned.set(topic, pinned);
-    else this.#pinned.delete(topic);
+    if (before === 0 || before + by === 0) holdings.bytes += by * pinned.bytes;
+    if (pinned.leases.size > 0) return;
+    this.#pinned.delete(topic);
+    this.pinnedBytes -= pinned.bytes;
   }
 
-  #charge(holdings: Holdings, bytes: number): void {
-    holdings.bytes += bytes;
-    this.pinnedBytes += bytes;
+  #pin(topic: Topic): PinnedTopic {
+    const pinned: PinnedTopic = { bytes: topic.maxPinnedBytes, leases: new Map() };
+    this.#pinned.set(topic, pinned);
+    this.pinnedBytes += pinned.bytes;
+    return pinned;
   }
 }
 

@@ -26,6 +26,7 @@ import { NO_MARKS } from './trim-marks.ts';
  */
 const BYTES = { topic: 500, config: 800, log: 550, openLog: 450, openTask: 100, lease: 400, trimMark: 90 };
 export const OPEN_TASK_BYTES = BYTES.openTask;
+export const LEASED_TASK_BYTES = BYTES.openTask + BYTES.lease;
 /** The estimated memory of a topic before it is loaded. It assumes two logs. */
 export const TYPICAL_TOPIC_BYTES = BYTES.topic + 2 * BYTES.log;
 
@@ -344,11 +345,13 @@ export class Topic {
   /**
    * An upper bound for the memory that this topic and its prefixes take while a lease keeps them resident. It assumes
    * that the topic will get its own settings, and a log in every tier. Future trim marks are left out,
-   * because `Retention` stops adding them when leases take much memory.
+   * because `Retention` stops adding them when leases take much memory. So are the leases themselves, because each
+   * counts for the API key that holds it.
    */
   get maxPinnedBytes(): number {
     const growth = (DELAYED_TIER + 1 - this.logs.length) * BYTES.log + (this.row === null ? BYTES.config : 0);
-    return this.estimatedBytes + growth + this.prefix.chainBytes;
+    const leases = this.logs.reduce((sum, { leased, open }) => sum + Math.min(leased, open?.size ?? 0), 0);
+    return this.estimatedBytes - leases * LEASED_TASK_BYTES + growth + this.prefix.chainBytes;
   }
 
   /** The tiers in which a lease finds ready tasks of the topic, as a bit set. */
