@@ -328,8 +328,8 @@ export const KNOBS = {
    */
   unwrittenBytes: 64 * MIB,
   /**
-   * Backpressure: enqueues into topics that are not resident wait while the write-behind has more writes under way than
-   * this, one for each partition. The time of a stop or a failover grows with that number.
+   * Backpressure: the engine throttles writes while the write-behind has more writes under way than this, one for each
+   * partition. The time of a stop or a failover grows with that number.
    */
   backlogPartitions: 2_000,
   /** The maximum number of rows in one batch of writes. */

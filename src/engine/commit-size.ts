@@ -47,7 +47,14 @@ export const contentReserve = ({ changedRows }: State): number => Math.floor(new
 export const commitContentBytes = ({ changedRows }: State): number =>
   newContentLength(changedRows, KNOBS.writeAheadBytes);
 
-function newContentLength(changedRows: readonly Change[], below = Number.POSITIVE_INFINITY): number {
+/** Whether a change stores a new payload, result or progress. A task that moves to another row stores them again. */
+export function addsContent(change: Change): boolean {
+  const [before, after] = [change.before, change.after] as unknown as readonly [Columns | null, Columns | null];
+  return CONTENTS.some((column) => after?.[column] != null && after[column] !== before?.[column]);
+}
+
+/** The total length of the new payloads, results and progress that are shorter than `below`. */
+export function newContentLength(changedRows: readonly Change[], below = Number.POSITIVE_INFINITY): number {
   let total = 0;
   for (const change of changedRows) {
     const [before, after] = [change.before, change.after] as unknown as readonly [Columns | null, Columns | null];

@@ -66,6 +66,7 @@ import { timedStore } from './timed-store.ts';
 import { assertRoom, TopicsLoadingError, TopicsUnavailableError } from './unavailable-topics.ts';
 import { KeyedMutex } from './util/keyed-mutex.ts';
 import { WorkingSet } from './working-set.ts';
+import { Throttled, WriteThrottle } from './write-throttle.ts';
 
 /**
  * The maximum bytes of large rows that one decision may load. That is far more than a step (`KNOBS.stepBytes`) or the
@@ -127,6 +128,18 @@ export interface EngineListeners extends Listeners {
   readFailed(error: unknown): void;
 }
 
+interface ExecuteOptions {
+  /** The maximum bytes of large rows to load. On a remote store, it also limits the bytes to write. */
+  readonly maxBytes?: number | undefined;
+  /** Learns the size of each run of the decision, and may delay the next run (see `WriteWindow`). */
+  readonly pacer?: Pacer;
+  /**
+   * True if earlier steps of the same work may be durable. The write throttle then waits without a time limit, because
+   * `busy` would leave the work half done.
+   */
+  readonly isLongWork?: boolean;
+}
+
 export class Engine {
   /** The store, without its range reads. Use the loader for those, because it limits the bytes that they read. */
   readonly store: Omit<Store, 'readRange' | 'readDelayed' | 'readTaskHeads'>;
@@ -176,6 +189,7 @@ export class Engine {
   /** The end of the last interval without any activity. The history recorder stores no row for such an interval. */
   idleUntil = 0;
   readonly #writeWindow = new WriteWindow(this);
+  readonly #writeThrottle = new WriteThrottle(this);
   #isServePending = false;
 
   constructor(store: Store, env: EngineOptions, on: EngineListeners) {
@@ -256,21 +270,19 @@ export class Engine {
    * content. So it must have no side effects except through `state`
    * @param needsCommit says whether an answer must wait for a commit. It may return false if no client will see the
    * answer. It has an effect only on a remote store
-   * @param maxBytes the maximum bytes of large rows to load. On a remote store, it also limits the bytes to write
-   * @param pacer learns the size of each run of `decide`, and may delay the next run (see `WriteWindow`)
    * @throws DecisionTooLargeError, QueueError `busy`, the errors of `decide`, and those of `Store.read` and
    * `Store.commit`
    */
   async execute<A>(
     decide: () => A,
     needsCommit: (answer: A) => boolean = () => true,
-    maxBytes = MAX_DECISION_BYTES,
-    pacer?: Pacer,
+    { maxBytes = MAX_DECISION_BYTES, pacer, isLongWork = false }: ExecuteOptions = {},
   ): Promise<A> {
     const { state, commits, loader } = this;
     let workingSet: WorkingSet | undefined;
     let releaseContent: (() => void) | null = null;
     let checkClock: (() => void) | undefined;
+    let endTurn: (() => void) | null = null;
     try {
       for (let loads = 1; ; loads++) {
         commits.assertNotStalled();
@@ -282,8 +294,11 @@ export class Engine {
           if (commits.isRemote) writtenBytes = decisionBytes(state);
           if (writtenBytes > Math.min(maxBytes, MAX_WRITTEN_BYTES))
             throw new DecisionTooLargeError(`a decision would write ${writtenBytes} bytes`);
+          if (endTurn === null) this.#writeThrottle.guard();
           return decided;
         });
+        endTurn?.();
+        endTurn = null;
         pacer?.onRun(answer instanceof CacheMiss ? 0 : Math.max(writtenBytes, commitContentBytes(state)));
         if (!(answer instanceof CacheMiss)) {
           workingSet?.unpin();
@@ -298,14 +313,18 @@ export class Engine {
         }
         this.#checkRoomForTopics(answer);
         if (commits.isRemote) checkClock ??= watchForJump(this.env);
-        workingSet ??= new WorkingSet(loader, state.residents.cache, maxBytes);
-        await workingSet.load(answer);
-        // Yields after many loads. SQLite answers synchronously, so a long chain of reads would block the event loop.
-        if (loads > KNOBS.usualLoads) await this.env.yieldToEventLoop?.();
-        if (pacer !== undefined) await pacer.beforeRerun(workingSet.reservedBytes);
+        if (answer instanceof Throttled) endTurn = await this.#writeThrottle.takeTurn(answer.write, isLongWork);
+        else {
+          workingSet ??= new WorkingSet(loader, state.residents.cache, maxBytes);
+          await workingSet.load(answer);
+          // Yields after many loads. SQLite answers synchronously, so a long chain of reads would block the event loop.
+          if (loads > KNOBS.usualLoads) await this.env.yieldToEventLoop?.();
+          if (pacer !== undefined) await pacer.beforeRerun(workingSet.reservedBytes);
+        }
         checkClock?.();
       }
     } catch (error) {
+      endTurn?.();
       if (revealsState(error, commits.isRemote)) await commits.join();
       // Starts a commit, because eviction runs only after commits. Otherwise the rows that failing calls load would
       // fill the heap.
@@ -339,14 +358,9 @@ export class Engine {
     do {
       const offset = results.length;
       const step = items.slice(offset, offset + size);
+      const options = { maxBytes: step.length > 1 ? KNOBS.stepBytes : undefined, isLongWork: offset > 0 };
       try {
-        results.push(
-          ...(await this.execute(
-            () => decide(step, results),
-            undefined,
-            step.length > 1 ? KNOBS.stepBytes : undefined,
-          )),
-        );
+        results.push(...(await this.execute(() => decide(step, results), undefined, options)));
       } catch (error) {
         if (error instanceof DecisionTooLargeError && step.length > 1) size = Math.ceil(step.length / 4);
         else if (!shouldRetry?.(error)) throw offset === 0 ? error : partlyDone(error);
@@ -362,8 +376,10 @@ export class Engine {
    */
   async step<A>(topic: string, decide: () => A, maxBytes?: number): Promise<A> {
     await this.steps.turn(topic);
-    if (!this.commits.isRemote) return this.execute(decide, undefined, maxBytes);
-    return this.#writeWindow.run(topic, (pacer) => this.execute(decide, undefined, maxBytes, pacer));
+    if (!this.commits.isRemote) return this.execute(decide, undefined, { maxBytes });
+    return this.#writeWindow.run(topic, (pacer) =>
+      this.execute(decide, undefined, { maxBytes, pacer, isLongWork: true }),
+    );
   }
 
   /**

@@ -23,9 +23,16 @@ const STORE_LATE_MS = 2_000;
  * job, so the store still counts as failing between the job's retries.
  */
 const FAILING_MS = 5_000;
+/**
+ * How many full commits may be unconfirmed before `isBehind` holds. The lower limit keeps a tenant's calls fast. It
+ * costs throughput, because each throttled decision runs twice.
+ */
+const BACKLOG_COMMITS = { besideTenants: 2, usual: 16 };
 
 interface SentCommit {
   readonly commit: Commit;
+  /** The estimated size of the changes. */
+  readonly bytes: number;
   /** When the commit was sent, in monotonic time. */
   readonly sentAt: number;
   readonly durable: Deferred<void>;
@@ -38,7 +45,7 @@ interface SentCommit {
   isStalled: boolean;
 }
 
-export interface CommitEnvironment extends Pick<Environment, 'monotonic' | 'timer'> {
+export interface CommitEnvironment extends Pick<Environment, 'monotonic' | 'timer' | 'isTenantActive'> {
   /** Calls back in the next turn of the event loop. */
   soon(call: () => void): void;
 }
@@ -70,6 +77,7 @@ export class GroupCommit {
   #isSending = false;
   /** The commits that are not durable yet, the oldest first. */
   readonly #sent: SentCommit[] = [];
+  #sentBytes = 0;
   #lastSentAt = Number.NEGATIVE_INFINITY;
   #refusedAt = Number.NEGATIVE_INFINITY;
   #rollbacks = 0;
@@ -101,6 +109,13 @@ export class GroupCommit {
   /** Whether the store is down, or has just refused a commit. */
   get isFailing(): boolean {
     return this.isLate || this.#env.monotonic() < this.#refusedAt + FAILING_MS;
+  }
+
+  /** Whether so many changes wait for a remote store that they delay each further commit. See `write-throttle.ts`. */
+  get isBehind(): boolean {
+    const commits = (this.#sentBytes + this.#nextBytes) / KNOBS.recordBytes;
+    if (!this.isRemote || commits <= BACKLOG_COMMITS.besideTenants) return false;
+    return commits > BACKLOG_COMMITS.usual || (this.#env.isTenantActive?.() ?? false);
   }
 
   /** Whether the commit that is collecting changes has reached its size limit. */
@@ -182,11 +197,12 @@ export class GroupCommit {
     this.#isSending = true;
     this.#on.beforeSend();
     this.#isSending = false;
+    const [commit, bytes] = [this.#state.takeCommit(), this.#nextBytes];
     this.#next = null;
     this.#nextBytes = 0;
-    const commit = this.#state.takeCommit();
-    const sent = { commit, sentAt: this.#env.monotonic(), durable, isRefused: false, isStalled: false };
+    const sent = { commit, bytes, sentAt: this.#env.monotonic(), durable, isRefused: false, isStalled: false };
     this.#sent.push(sent);
+    this.#sentBytes += bytes;
     this.#lastSentAt = sent.sentAt;
     const timeOut = (): void => {
       durable.reject(new QueueError('outcome-unknown'));
@@ -203,6 +219,7 @@ export class GroupCommit {
         cancelTimer?.();
         const wasLate = this.isLate;
         assert(this.#sent.shift() === sent, 'the store has answered commits out of order');
+        this.#sentBytes -= bytes;
         durable.resolve();
         this.#on.durable(wasLate, this.isRemote || sent.commit.changes.length > 0);
       },
@@ -222,6 +239,7 @@ export class GroupCommit {
     this.#refusedAt = this.#env.monotonic();
     this.#rollbacks++;
     const refused = this.#sent.splice(index);
+    for (const { bytes } of refused) this.#sentBytes -= bytes;
     // Rejects the callers of the unsent commit too. They may have read changes that are now rolled back.
     this.#next?.reject(error);
     this.#next = null;

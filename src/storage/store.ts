@@ -91,7 +91,7 @@ export interface Store extends Indexes {
   now(): number;
   /** Whether the store has reached its size limit. The engine then refuses new tasks, but serves all other calls. */
   isFull(): boolean;
-  /** Whether commits arrive faster than the driver can apply them to its tables. The engine then slows down publishers. */
+  /** Whether commits arrive faster than the driver can apply them to its tables. The engine then throttles writes. */
   readonly isBehind?: () => boolean;
   /**
    * Whether the engine must refuse this change of a task, to bound memory (Q10). True if the driver's buffer is full

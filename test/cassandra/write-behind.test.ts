@@ -14,8 +14,8 @@ test('reads that wait for the tables fail when the server is fenced, not after t
   await expect(store.scan('apiKey', null, 1)).rejects.toThrow('no longer writes');
 });
 
-test('the store is behind while more than `backlogPartitions` writes are under way', async () => {
-  setKnobs({ backlogPartitions: 1, writeBehindMs: 4 });
+test.each([{ backlogPartitions: 1 }, { unwrittenBytes: 900 }])('the store is behind beyond %o', async (limit) => {
+  setKnobs({ ...limit, writeBehindMs: 4 });
   const [{ keyspace, store }, writable] = [await memoryKeyspace(), deferred<void>()];
   const write = keyspace.database.write.bind(keyspace.database);
   keyspace.database.write = (mutations) => writable.promise.then(() => write(mutations));

@@ -1,5 +1,6 @@
 /** A server that cannot keep up slows its publishers down, and says so (Q10). */
 import { expect, onTestFinished, test, vi } from 'vitest';
+import type { QueueError } from '../../src/core/errors.ts';
 import { deferred } from '../../src/engine/util/deferred.ts';
 import { namesOf } from './support/parking.ts';
 import { Server } from './support/server.ts';
@@ -53,19 +54,50 @@ test("Q10: another tenant's enqueue passes the calls that overfill the memory", 
   while (onFlooded.mock.calls.length < 50) await Promise.race([server.pass(10), Promise.all(waiting)]);
 });
 
-test('a store that is behind delays calls with many new topics, and refuses none', async () => {
-  const server = new Server();
-  const store = Object.assign(server.openStore({ shards: 2 }), { isBehind: () => true });
+/** Starts a server whose store is behind until the test clears `backlog.exists`. */
+async function startedWithBacklog() {
+  const [server, backlog] = [new Server(), { exists: true }];
+  const store = Object.assign(server.openStore({ shards: 2 }), { isBehind: () => backlog.exists });
   const queue = await server.startOn(store, { scanner: false });
   onTestFinished(() => queue.stop());
-  const [onFlooded, onServed] = [vi.fn(), vi.fn()];
-  void queue.enqueueMany(namesOf('evil/', 1_000).map((topic) => ({ topic, payload: 1 }))).then(onFlooded);
-  void queue.enqueue('good/a', { payload: 1 }).then(onServed);
+  const enqueueLarge = (topic: string, bytes: number) =>
+    queue.enqueue(topic, { payload: 'x'.repeat(bytes) }).then(
+      () => 'stored',
+      (error: QueueError) => error.code,
+    );
+  return { server, queue, backlog, enqueueLarge };
+}
+
+test('a store that is behind delays large writes, lets small ones pass, and refuses what waits too long', async () => {
+  const { server, queue, enqueueLarge } = await startedWithBacklog();
+  const flood = Promise.all(namesOf('evil/', 4).map((topic) => enqueueLarge(topic, 900_000)));
+  const small = queue.enqueue('good/a', { payload: 1 });
+  for (let poll = 0; poll < 5; poll++) await server.pass(10);
+  await small;
+  expect(queue.status().enqueued).toBe(1);
+  await server.pass(10_000);
+  expect(await flood).toEqual(['stored', 'stored', 'busy', 'busy']);
+  expect((await queue.topic('evil/*')).counts.ready).toBe(2);
+});
+
+test('a new write does not overtake the throttled ones when the backlog ends', async () => {
+  const { server, queue, backlog, enqueueLarge } = await startedWithBacklog();
+  const early = [enqueueLarge('t', 100_000), enqueueLarge('t', 100_001)];
+  await server.pass(5);
+  backlog.exists = false;
+  const late = enqueueLarge('t', 100_002);
   await server.pass(50);
-  expect(onServed).toHaveBeenCalled();
-  expect(onFlooded).not.toHaveBeenCalled();
-  await server.pass(5_100);
-  expect(queue.status().enqueued).toBe(1_001);
+  await Promise.all([...early, late]);
+  const tasks = await queue.lease({ max: 3, maxPerTopic: 3 });
+  expect(tasks.map(({ payload }) => (payload as string).length)).toEqual([100_000, 100_001, 100_002]);
+});
+
+test('a stop refuses the large writes that are throttled', async () => {
+  const { server, queue, enqueueLarge } = await startedWithBacklog();
+  const waiting = enqueueLarge('t', 900_000);
+  await server.pass(5);
+  await Promise.all([queue.stop(), server.pass(50)]);
+  expect(await waiting).toBe('shutting-down');
 });
 
 test('a server that refuses all calls behind a stalled commit is not ready, although its store answers', async () => {

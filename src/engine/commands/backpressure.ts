@@ -1,9 +1,7 @@
 /**
- * Backpressure on publishers of topics that are not resident (Q10). It has two causes:
- * - Topics overfill the memory. A topic with due work cannot be evicted. Tasks with a short delay or time to live can
- *   create such topics faster than the services clear them.
- * - The store is behind (`Store.isBehind`). Each new topic adds partitions to the backlog that a stop or a failover
- *   must write.
+ * Backpressure on publishers of topics that are not resident, while topics overfill the memory (Q10). A topic with due
+ * work cannot be evicted. Tasks with a short delay or time to live can create such topics faster than the services
+ * clear them.
  *
  * The tenant that has caused this would also take all room that becomes free. So the waiting calls take turns by their
  * prefixes, and each turn admits one topic. Another tenant's small call then waits only for a few turns.
@@ -17,8 +15,7 @@ const TURN_MS = 10;
 const LONGEST_WAIT_MS = 5_000;
 
 /** Whether enqueues must call `untilRoomFor`. */
-export const hasBackpressure = ({ memory, store }: Engine): boolean =>
-  memory.isOverfull(true) || (store.isBehind?.() ?? false);
+export const hasBackpressure = ({ memory }: Engine): boolean => memory.isOverfull(true);
 
 /**
  * Waits until the backpressure ends, or the call has had one turn for each of `names` that is not resident. Call it
@@ -28,19 +25,17 @@ export const hasBackpressure = ({ memory, store }: Engine): boolean =>
 export async function untilRoomFor(engine: Engine, names: readonly string[]): Promise<void> {
   const { state, memory, commits, env, steps, backpressure } = engine;
   const deadline = env.monotonic() + LONGEST_WAIT_MS;
-  // A store that is behind only delays the call. It has a limit of its own (`Store.isFull`).
-  const mustWait = (): boolean => (env.monotonic() > deadline ? memory.isOverfull(true) : hasBackpressure(engine));
   const takeTurn = async (): Promise<void> => {
-    if (!mustWait()) return;
+    if (!hasBackpressure(engine)) return;
     if (engine.scheduler.waiters.isStopped) throw new QueueError('shutting-down');
     if (env.monotonic() > deadline)
       throw new QueueError('busy', 'Topics with due work fill the memory of the server; try again in a moment');
     // Starts a commit, because eviction runs only after commits.
-    if (memory.isOverfull(true)) await commits.join();
-    if (mustWait()) await pause(env, TURN_MS);
+    await commits.join();
+    if (hasBackpressure(engine)) await pause(env, TURN_MS);
   };
   const topics = [...new Set(names)];
-  for (let turns = 0; mustWait(); turns++) {
+  for (let turns = 0; hasBackpressure(engine); turns++) {
     const missing = topics.filter((name) => !state.topics.has(name));
     // Ignores the turns at the hard limit, which the memory reaches if the services make no progress at all.
     if (missing.length <= (memory.isOverfull() ? 0 : turns)) return;

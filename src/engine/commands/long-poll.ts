@@ -37,6 +37,7 @@ const CLEANUP_MS = 500;
  * |            |                                    | no task is ready, and the time is over   | answered   |
  * | waiting    | decides again whenever it is woken | it has tasks, or `lease` returns null    | committing |
  * |            |                                    | rows are missing or unavailable          | leasing    |
+ * |            |                                    | commits are behind                       | leasing    |
  * |            |                                    | time-out, abort or shutdown              | answered   |
  * | committing | waits for its commit               | durable, with tasks or out of time       | answered   |
  * |            |                                    | durable, without tasks                   | leasing    |
@@ -189,9 +190,19 @@ class LongPoll {
 
   /** Tries to lease again after a wake-up, right before a commit. @returns see `Waiter.serve` */
   #onWoken(): ReturnType<Waiter['serve']> {
-    const { state, store, commits, feeder, env } = this.#engine;
+    const { commits, feeder, steps, env } = this.#engine;
     this.#activeSince = env.monotonic();
     feeder.checkRoom(this.#request);
+    // During a backlog of commits, leaves the decision to `Engine.execute`, where the write throttle applies.
+    if (commits.isBehind) this.#enter({ name: 'leasing', turn: steps.turn(firstNameOf(this.#request)) });
+    else this.#leaseFromCache();
+    if (isUndecided(this.#state)) return new Promise((resolve) => (this.#reportOutcome = resolve));
+    return this.#state.name !== 'waiting';
+  }
+
+  /** Runs the lease decision once, without an `await`. If rows are missing, the call goes back to `leasing`. */
+  #leaseFromCache(): void {
+    const { state, store, commits } = this.#engine;
     try {
       const outcome = state.attempt(() => {
         this.#decide();
@@ -203,8 +214,6 @@ class LongPoll {
       this.#avoidUnavailable(error);
       this.#enter({ name: 'leasing' });
     }
-    if (isUndecided(this.#state)) return new Promise((resolve) => (this.#reportOutcome = resolve));
-    return this.#state.name !== 'waiting';
   }
 
   /** The milliseconds that remain of a time limit. An abort or a shutdown leaves none. */
@@ -221,6 +230,8 @@ class LongPoll {
  */
 const turnToLoad = ({ steps }: Engine, miss: CacheMiss): Promise<void> | null =>
   miss.topicRequests.length > 1 ? steps.turn(miss.topic) : null;
+
+const firstNameOf = ({ names, prefixes }: CheckedLease): string => names?.[0] ?? prefixes[0] ?? '';
 
 const hasSeveralTopics = ({ names, prefixes }: CheckedLease): boolean => prefixes.length > 0 || names?.length !== 1;
 

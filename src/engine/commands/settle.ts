@@ -124,7 +124,8 @@ async function settleInSteps(engine: Engine, items: readonly Item[], results: Re
   do {
     const step = await withShrinking(maxItems, (count, maxBytes) => {
       maxItems = count;
-      return engine.execute(() => settleStep(engine, pending, count), undefined, maxBytes);
+      const options = { maxBytes, isLongWork: pending.length < items.length };
+      return engine.execute(() => settleStep(engine, pending, count), undefined, options);
     });
     step.answers.forEach((answer, position) => {
       const { kind, index } = step.sorted[position]!;

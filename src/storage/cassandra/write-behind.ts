@@ -11,7 +11,7 @@ import { KNOBS } from '../../core/knobs.ts';
 import { pause } from '../../core/runtime.ts';
 import { FencedError, StoreUnavailableError } from '../store.ts';
 import { shardOfRow } from '../tables.ts';
-import { maxRetainedBytes } from './buffer-limits.ts';
+import { maxBacklogBytes, maxRetainedBytes } from './buffer-limits.ts';
 import type { Journal } from './journal.ts';
 import type { Keyspace } from './keyspace.ts';
 import type { Write } from './record.ts';
@@ -48,9 +48,13 @@ export class WriteBehind {
     return this.#isStopped || this.#stalled.has(partition);
   }
 
-  /** Whether too many writes wait for their turn. Failing writes do not count, because other partitions may be fine. */
+  /**
+   * Whether too many partitions or bytes wait to be written. Failing writes alone never count, because other partitions
+   * may be fine.
+   */
   get isBehind(): boolean {
-    return this.#healthyWrites > KNOBS.backlogPartitions;
+    if (this.#healthyWrites === 0) return false;
+    return this.#healthyWrites > KNOBS.backlogPartitions || this.#buffer.bytes > maxBacklogBytes();
   }
 
   /** The estimated memory overhead of retrying the partitions whose writes are failing. It excludes their rows. */

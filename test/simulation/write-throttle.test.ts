@@ -1,0 +1,79 @@
+/** One tenant's writes to a slow database make no call of another tenant fail (Q10). */
+import { expect, test, vi } from 'vitest';
+import type { Queue } from '../../src/api/queue.ts';
+import { Semaphore } from '../../src/core/semaphore.ts';
+import { Journal } from '../../src/storage/cassandra/journal.ts';
+import { TableWriter } from '../../src/storage/cassandra/table-writer.ts';
+import { fill, namesOf } from '../engine/support/parking.ts';
+import { inCluster, ROOMY } from './story.ts';
+import type { EventLoop } from './world/event-loop.ts';
+import { setKnobs } from './world/knobs.ts';
+
+const CLUSTER = {
+  ...{ servers: 1, shards: 2, timeScale: 1_000, ...ROOMY },
+  budgets: { ...ROOMY.budgets, isTenantActive: () => true },
+};
+const TOPICS = namesOf('evil/', 40);
+const CONTENT = 'x'.repeat(10_000);
+
+const leaseIds = async (queue: Queue, topic: string, max: number) =>
+  (await queue.lease({ topics: [topic], max, maxPerTopic: max, leaseMs: 600_000 })).map(({ leaseId }) => ({ leaseId }));
+
+/** Repeats `attack` for each of `TOPICS`, while another tenant works. Throws if one of that tenant's calls fails. */
+async function workBeside(queue: Queue, loop: EventLoop, attack: (topic: string) => Promise<unknown>): Promise<void> {
+  let isOver = false;
+  const attacks = TOPICS.map(async (topic) => {
+    while (!isOver)
+      await attack(topic).then(
+        () => loop.sleep(1),
+        () => loop.sleep(50),
+      );
+  });
+  try {
+    for (let round = 0; round < 20; round++) {
+      await queue.enqueue('good/t', { payload: round % 2 === 0 ? 1 : CONTENT });
+      const { ack } = await queue.settle({ ack: await leaseIds(queue, 'good/t', 1) });
+      expect(ack).toMatchObject([{ ok: true }]);
+      await loop.sleep(200);
+    }
+  } finally {
+    isOver = true;
+    await Promise.all(attacks);
+  }
+}
+
+const FLOODS: Readonly<Record<string, (queue: Queue, topic: string) => Promise<unknown>>> = {
+  payloads: (queue, topic) => queue.enqueue(topic, Array(5).fill({ payload: CONTENT })),
+  results: async (queue, topic) =>
+    queue.settle({ ack: (await leaseIds(queue, topic, 5)).map((lease) => ({ ...lease, result: CONTENT })) }),
+};
+
+test.each(Object.keys(FLOODS))('a flood of %s into resident topics does not fill the row buffer', (name) => {
+  setKnobs({ unwrittenBytes: 3_000_000, recordBytes: 100_000 });
+  return inCluster(CLUSTER, async ({ queue, loop }) => {
+    await fill(queue, TOPICS, 20);
+    await loop.sleep(3_000);
+    const [{ write }, disk] = [TableWriter.prototype, new Semaphore(1)];
+    vi.spyOn(TableWriter.prototype, 'write').mockImplementation(async function (this: TableWriter, rows, isRetry) {
+      await disk.run(() => loop.sleep(5 * rows.size));
+      return write.call(this, rows, isRetry);
+    });
+    await workBeside(queue, loop, (topic) => FLOODS[name]!(queue, topic));
+  });
+});
+
+test('a flood of extensions does not delay commits until the store counts as down', () => {
+  setKnobs({ recordBytes: 10_000 });
+  return inCluster(CLUSTER, async ({ queue, loop }) => {
+    await fill(queue, TOPICS, 20);
+    const leases = new Map<string, readonly { readonly leaseId: string }[]>();
+    for (const topic of TOPICS) leases.set(topic, await leaseIds(queue, topic, 20));
+    const { append } = Journal.prototype;
+    vi.spyOn(Journal.prototype, 'append').mockImplementation(async function (this: Journal, ...record) {
+      await loop.sleep(200);
+      return append.apply(this, record);
+    });
+    const extend = (topic: string) => leases.get(topic)!.map((lease) => ({ ...lease, leaseMs: 600_000 }));
+    await workBeside(queue, loop, (topic) => queue.settle({ extend: extend(topic) }));
+  });
+});
