@@ -47,10 +47,10 @@ export const contentReserve = ({ changedRows }: State): number => Math.floor(new
 export const commitContentBytes = ({ changedRows }: State): number =>
   newContentLength(changedRows, KNOBS.writeAheadBytes);
 
-/** Whether a change stores a new payload, result or progress. A task that moves to another row stores them again. */
-export function addsContent(change: Change): boolean {
+/** Whether a change stores new content, or a new attempt history. A task that moves to another row stores both again. */
+export function addsData(change: Change): boolean {
   const [before, after] = [change.before, change.after] as unknown as readonly [Columns | null, Columns | null];
-  return CONTENTS.some((column) => after?.[column] != null && after[column] !== before?.[column]);
+  return [...CONTENTS, 'history'].some((column) => after?.[column] != null && after[column] !== before?.[column]);
 }
 
 /** The total length of the new payloads, results and progress that are shorter than `below`. */

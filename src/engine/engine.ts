@@ -313,7 +313,7 @@ export class Engine {
         }
         this.#checkRoomForTopics(answer);
         if (commits.isRemote) checkClock ??= watchForJump(this.env);
-        if (answer instanceof Throttled) endTurn = await this.#writeThrottle.takeTurn(answer.write, isLongWork);
+        if (answer instanceof Throttled) endTurn = await this.#writeThrottle.admit(answer.write, isLongWork);
         else {
           workingSet ??= new WorkingSet(loader, state.residents.cache, maxBytes);
           await workingSet.load(answer);

@@ -79,6 +79,7 @@ export class GroupCommit {
   readonly #sent: SentCommit[] = [];
   #sentBytes = 0;
   #lastSentAt = Number.NEGATIVE_INFINITY;
+  #confirmedAt = Number.NEGATIVE_INFINITY;
   #refusedAt = Number.NEGATIVE_INFINITY;
   #rollbacks = 0;
   #fenced: FencedError | null = null;
@@ -104,6 +105,11 @@ export class GroupCommit {
   get isLate(): boolean {
     const [oldest] = this.#sent;
     return this.isRemote && oldest !== undefined && this.#env.monotonic() - oldest.sentAt > STORE_LATE_MS;
+  }
+
+  /** Like `isLate`, but false while the store still confirms earlier commits. It is then only slow. */
+  get isSilent(): boolean {
+    return this.isLate && this.#env.monotonic() - this.#confirmedAt > STORE_LATE_MS;
   }
 
   /** Whether the store is down, or has just refused a commit. */
@@ -220,6 +226,7 @@ export class GroupCommit {
         const wasLate = this.isLate;
         assert(this.#sent.shift() === sent, 'the store has answered commits out of order');
         this.#sentBytes -= bytes;
+        this.#confirmedAt = this.#env.monotonic();
         durable.resolve();
         this.#on.durable(wasLate, this.isRemote || sent.commit.changes.length > 0);
       },

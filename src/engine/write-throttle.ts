@@ -1,44 +1,40 @@
 /**
- * The write throttle delays decisions that change tasks, while a remote store lags (Q10). It judges a decision by its
- * changes, so it covers publishers, workers, redrives and timers alike. There are two backlogs:
+ * The write throttle delays decisions that change tasks, while a remote store has a *backlog* (Q10): too many
+ * unconfirmed commits, or too many rows that its tables lack. If one tenant could grow a backlog, the others would wait
+ * for seconds, get `store-full`, and suffer a slow failover.
  *
- * | backlog                              | if one tenant could grow it, others would…     | decisions that wait    |
- * | ------------------------------------ | ---------------------------------------------- | ---------------------- |
- * | unconfirmed commits (`GroupCommit`)  | wait for seconds, and see the store as down    | large, or with content |
- * | rows that the tables lack (`Store`)  | get `store-full`, and wait long for a failover | with content           |
+ * It judges a decision by its changes, so it covers publishers, workers, redrives and timers alike. Only a small lease,
+ * extension or plain ack never waits.
  *
- * *Content* is a new payload, result or progress. So a small lease, extension or ack never waits.
- *
- * Decisions take turns by their prefixes. A turn lasts until the backlog has shrunk, or for a time in proportion to the
- * decision's size. Small decisions have a queue of their own, so they wait only milliseconds.
+ * Topics take short turns by their prefixes, as in deficit round robin (Shreedhar and Varghese, 1995). A decision goes
+ * on when the backlog has ended, or when its turns cover its size. So a decision waits in proportion to its own size,
+ * however large those of other tenants are. The decisions of one topic keep their order.
  */
 import { QueueError } from '../core/errors.ts';
 import { FairSemaphore } from '../core/fair-semaphore.ts';
 import { KNOBS } from '../core/knobs.ts';
 import { pause, type Runtime } from '../core/runtime.ts';
 import type { Change, Store } from '../storage/store.ts';
-import { addsContent, decisionBytes, newContentLength } from './commit-size.ts';
+import { addsData, decisionBytes, newContentLength } from './commit-size.ts';
 import { CacheMiss } from './state/cache-miss.ts';
 import type { State } from './state/state.ts';
+import { deferred } from './util/deferred.ts';
+import { KeyedMutex } from './util/keyed-mutex.ts';
 
-const POLL_MS = 10;
-/**
- * The size of the largest small decision: 2 KiB. A turn waits `POLL_MS` for this many bytes. So 200 KB a second pass
- * through each queue during any backlog, and no decision starves.
- */
-const smallBytes = (): number => KNOBS.recordBytes / 512;
+const TURN_MS = 10;
+/** The bytes that one turn covers: 2 KiB. So 200 KB a second pass during any backlog, and no decision starves. */
+const turnBytes = (): number => KNOBS.recordBytes / 512;
 const LONGEST_WAIT_MS = 10_000;
 const TOO_FAST = 'Writes arrive faster than the database stores them; try again in a moment, or send less at once';
 
-/** A decision that may have to wait. */
+/** A decision that must wait. */
 interface Write {
-  readonly kind: 'smallContent' | 'largeContent' | 'noContent';
   /** The topic of the first changed task. */
   readonly topic: string;
   readonly bytes: number;
 }
 
-/** Aborts a decision that must take a turn. As a cache miss without requests, it makes the engine roll it back. */
+/** Aborts a decision that must wait. As a cache miss without requests, it makes the engine roll the decision back. */
 export class Throttled extends CacheMiss {
   readonly write: Write;
 
@@ -58,61 +54,66 @@ interface Context {
 
 export class WriteThrottle {
   readonly #engine: Context;
-  readonly #queues: Readonly<Record<Write['kind'], FairSemaphore>> = {
-    smallContent: new FairSemaphore(1),
-    largeContent: new FairSemaphore(1),
-    noContent: new FairSemaphore(1),
-  };
-  /** The number of decisions that wait for a turn, or have one. */
+  readonly #topics = new KeyedMutex();
+  readonly #turns = new FairSemaphore(1);
   #waiting = 0;
 
   constructor(engine: Context) {
     this.#engine = engine;
   }
 
+  get #hasBacklog(): boolean {
+    const { store, commits } = this.#engine;
+    return commits.isBehind || (store.isBehind?.() ?? false);
+  }
+
   /** Checks the running decision. @throws Throttled */
   guard(): void {
-    if (this.#waiting === 0 && !this.#hasBacklog('largeContent')) return;
-    const write = writeOf(this.#engine.state);
     // Queues behind earlier decisions even without a backlog. Otherwise new calls would take all room, because callers
     // return just when a commit ends.
-    if (write !== null && (this.#hasBacklog(write.kind) || this.#queues[write.kind].hasWaiters))
-      throw new Throttled(write);
+    const write = this.#waiting > 0 || this.#hasBacklog ? writeOf(this.#engine.state) : null;
+    if (write !== null) throw new Throttled(write);
   }
 
   /**
    * Waits until a decision may run again, without `guard`.
    * @param isLongWork see `ExecuteOptions`
-   * @returns a function that ends the turn. Call it once after that run, so that the next turn sees its changes
-   * @throws QueueError `busy` after `LONGEST_WAIT_MS`, and `shutting-down` because a stop has little time for the
-   * backlog. StoreUnavailableError in a long outage
+   * @returns a function that ends the last turn. Call it after that run, so that the next turn sees its changes
+   * @throws the errors of `#checkMayWait`
    */
-  async takeTurn({ kind, topic, bytes }: Write, isLongWork: boolean): Promise<() => void> {
-    const { commits, env, scheduler } = this.#engine;
+  admit(write: Write, isLongWork: boolean): Promise<() => void> {
+    const { env } = this.#engine;
     const deadline = env.monotonic() + (isLongWork ? Number.POSITIVE_INFINITY : LONGEST_WAIT_MS);
-    const endTurn = (): void => {
-      this.#waiting--;
-      this.#queues[kind].release(1);
+    const admitted = deferred<() => void>();
+    let bytesLeft = write.bytes;
+    const takeTurn = async (): Promise<void> => {
+      if (this.#hasBacklog) {
+        this.#checkMayWait(write, deadline);
+        await pause(env, TURN_MS);
+      }
+      bytesLeft = this.#hasBacklog ? bytesLeft - turnBytes() : 0;
+      if (bytesLeft <= 0) await new Promise<void>((endTurn) => admitted.resolve(endTurn));
+    };
+    const takeTurns = async (): Promise<void> => {
+      while (bytesLeft > 0) await this.#turns.run(write.topic, takeTurn);
     };
     this.#waiting++;
-    await this.#queues[kind].reserve(topic, 1);
-    try {
-      for (let covered = 0; covered < bytes && this.#hasBacklog(kind); covered += smallBytes()) {
-        commits.assertNotStalled();
-        if (scheduler.waiters.isStopped && kind !== 'smallContent') throw new QueueError('shutting-down');
-        if (env.monotonic() > deadline) throw new QueueError('busy', TOO_FAST);
-        await pause(env, POLL_MS);
-      }
-    } catch (error) {
-      endTurn();
-      throw error;
-    }
-    return endTurn;
+    void this.#topics
+      .run(write.topic, takeTurns)
+      .catch(admitted.reject)
+      .finally(() => this.#waiting--);
+    return admitted.promise;
   }
 
-  #hasBacklog(kind: Write['kind']): boolean {
-    const { store, commits } = this.#engine;
-    return commits.isBehind || (kind !== 'noContent' && (store.isBehind?.() ?? false));
+  /**
+   * @throws QueueError `busy` after the deadline, and `shutting-down` because a stop has little time for the backlog.
+   * StoreUnavailableError in a long outage
+   */
+  #checkMayWait({ bytes }: Write, deadline: number): void {
+    const { commits, env, scheduler } = this.#engine;
+    commits.assertNotStalled();
+    if (scheduler.waiters.isStopped && bytes > turnBytes()) throw new QueueError('shutting-down');
+    if (env.monotonic() > deadline) throw new QueueError('busy', TOO_FAST);
   }
 }
 
@@ -121,11 +122,9 @@ function writeOf(state: State): Write | null {
   const { changedRows } = state;
   const change = changedRows.find(isOfTask);
   if (change === undefined) return null;
-  const { topic } = (change.after ?? change.before)!;
   const bytes = Math.max(decisionBytes(state), newContentLength(changedRows));
-  const isSmall = bytes <= smallBytes();
-  if (changedRows.some(addsContent)) return { kind: isSmall ? 'smallContent' : 'largeContent', topic, bytes };
-  return isSmall ? null : { kind: 'noContent', topic, bytes };
+  if (bytes <= turnBytes() && !changedRows.some(addsData)) return null;
+  return { topic: (change.after ?? change.before)!.topic, bytes };
 }
 
 const isOfTask = (change: Change): change is Extract<Change, { table: 'task' | 'delayed' }> =>

@@ -68,16 +68,32 @@ async function startedWithBacklog() {
   return { server, queue, backlog, enqueueLarge };
 }
 
-test('a store that is behind delays large writes, lets small ones pass, and refuses what waits too long', async () => {
+test('a store that is behind delays each write by its own size, and refuses what waits too long', async () => {
   const { server, queue, enqueueLarge } = await startedWithBacklog();
-  const flood = Promise.all(namesOf('evil/', 4).map((topic) => enqueueLarge(topic, 900_000)));
-  const small = queue.enqueue('good/a', { payload: 1 });
-  for (let poll = 0; poll < 5; poll++) await server.pass(10);
-  await small;
-  expect(queue.status().enqueued).toBe(1);
+  const flood = Promise.all([1, 2, 3].map(() => enqueueLarge('evil/t', 900_000)));
+  const good = Promise.all([enqueueLarge('good/a', 1), enqueueLarge('good/b', 10_000)]);
+  for (let turn = 0; turn < 20; turn++) await server.pass(10);
+  expect(queue.status().enqueued).toBe(2);
   await server.pass(10_000);
-  expect(await flood).toEqual(['stored', 'stored', 'busy', 'busy']);
+  expect([await good, await flood]).toEqual([
+    ['stored', 'stored'],
+    ['stored', 'stored', 'busy'],
+  ]);
   expect((await queue.topic('evil/*')).counts.ready).toBe(2);
+});
+
+test('a store that is behind delays a release, which adds to the history, but no small lease or ack', async () => {
+  const { server, queue, backlog } = await startedWithBacklog();
+  backlog.exists = false;
+  await queue.enqueue('t', [{ payload: 1 }, { payload: 2 }]);
+  backlog.exists = true;
+  const [first, second] = await queue.lease({ max: 2, maxPerTopic: 2 });
+  await queue.settle({ ack: [{ leaseId: first!.leaseId }] });
+  const releasing = queue.settle({ release: [{ leaseId: second!.leaseId }] });
+  await server.settle();
+  expect((await queue.topic('t')).counts.ready).toBe(0);
+  await server.pass(10);
+  expect((await releasing).release).toMatchObject([{ ok: true }]);
 });
 
 test('a new write does not overtake the throttled ones when the backlog ends', async () => {

@@ -42,10 +42,21 @@ async function workBeside(queue: Queue, loop: EventLoop, attack: (topic: string)
   }
 }
 
+function slowDownJournal(loop: EventLoop, ms: number): void {
+  const { append } = Journal.prototype;
+  vi.spyOn(Journal.prototype, 'append').mockImplementation(async function (this: Journal, ...record) {
+    await loop.sleep(ms);
+    return append.apply(this, record);
+  });
+}
+
+const FAILURE = { delayMs: 0, error: { name: 'Error', stack: 'x'.repeat(4_000) } };
 const FLOODS: Readonly<Record<string, (queue: Queue, topic: string) => Promise<unknown>>> = {
   payloads: (queue, topic) => queue.enqueue(topic, Array(5).fill({ payload: CONTENT })),
   results: async (queue, topic) =>
     queue.settle({ ack: (await leaseIds(queue, topic, 5)).map((lease) => ({ ...lease, result: CONTENT })) }),
+  histories: async (queue, topic) =>
+    queue.settle({ nack: (await leaseIds(queue, topic, 20)).map((lease) => ({ ...lease, ...FAILURE })) }),
 };
 
 test.each(Object.keys(FLOODS))('a flood of %s into resident topics does not fill the row buffer', (name) => {
@@ -68,12 +79,18 @@ test('a flood of extensions does not delay commits until the store counts as dow
     await fill(queue, TOPICS, 20);
     const leases = new Map<string, readonly { readonly leaseId: string }[]>();
     for (const topic of TOPICS) leases.set(topic, await leaseIds(queue, topic, 20));
-    const { append } = Journal.prototype;
-    vi.spyOn(Journal.prototype, 'append').mockImplementation(async function (this: Journal, ...record) {
-      await loop.sleep(200);
-      return append.apply(this, record);
-    });
+    slowDownJournal(loop, 200);
     const extend = (topic: string) => leases.get(topic)!.map((lease) => ({ ...lease, leaseMs: 600_000 }));
     await workBeside(queue, loop, (topic) => queue.settle({ extend: extend(topic) }));
   });
 });
+
+test('a lease succeeds behind late commits, while the store still confirms earlier ones', () =>
+  inCluster(CLUSTER, async ({ queue, loop }) => {
+    slowDownJournal(loop, 1_500);
+    const work = async (index: number): Promise<void> => {
+      await loop.sleep(200 * index);
+      await Promise.all([leaseIds(queue, 'good/t', 1), queue.enqueue('evil/t', { payload: index })]);
+    };
+    await Promise.all(Array.from({ length: 30 }, (_, index) => work(index)));
+  }));

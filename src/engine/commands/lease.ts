@@ -85,7 +85,7 @@ const BACKLOGGED_BYTES = ANSWER_BYTES / 64;
 export function lease(engine: Engine, asked: CheckedLease, loads = 0): readonly Grant[] | null {
   const request = withinKeyShare(engine, asked);
   const { env, state, scheduler, feeder } = engine;
-  if (engine.commits.isLate) {
+  if (engine.commits.isSilent) {
     // Leases nothing while the store counts as down. The lease could run out before it is stored and reaches the
     // worker.
     if (request.waitMs === 0) throw new QueueError('store-unavailable');
