@@ -6,14 +6,15 @@
  * It judges a decision by its changes, so it covers publishers, workers, redrives and timers alike. Only a small lease,
  * extension or plain ack never waits.
  *
- * Topics take short turns by their prefixes, as in deficit round robin (Shreedhar and Varghese, 1995). A decision goes
- * on when the backlog has ended, or when its turns cover its size. So a decision waits in proportion to its own size,
- * however large those of other tenants are. The decisions of one topic keep their order.
+ * Topics take turns by their prefixes, as in deficit round robin (Shreedhar and Varghese, 1995). A decision goes on
+ * when its turns cover its size. So tenants get equal shares of bytes, however large their calls are. A turn takes
+ * `TURN_MS` during a backlog, and no time otherwise. The decisions of one topic keep their order.
  */
+import type { Environment } from '../api/environment.ts';
 import { QueueError } from '../core/errors.ts';
 import { FairSemaphore } from '../core/fair-semaphore.ts';
 import { KNOBS } from '../core/knobs.ts';
-import { pause, type Runtime } from '../core/runtime.ts';
+import { pause } from '../core/runtime.ts';
 import type { Change, Store } from '../storage/store.ts';
 import { addsData, decisionBytes, newContentLength } from './commit-size.ts';
 import { CacheMiss } from './state/cache-miss.ts';
@@ -47,7 +48,7 @@ export class Throttled extends CacheMiss {
 interface Context {
   readonly store: Pick<Store, 'isBehind'>;
   readonly commits: { readonly isBehind: boolean; assertNotStalled(): void };
-  readonly env: Pick<Runtime, 'monotonic' | 'timer'>;
+  readonly env: Pick<Environment, 'monotonic' | 'timer' | 'yieldToEventLoop'>;
   readonly state: State;
   readonly scheduler: { readonly waiters: { readonly isStopped: boolean } };
 }
@@ -56,6 +57,11 @@ export class WriteThrottle {
   readonly #engine: Context;
   readonly #topics = new KeyedMutex();
   readonly #turns = new FairSemaphore(1);
+  /**
+   * Without a backlog, only one decision of each size class (a power of two) takes turns. Otherwise many large
+   * decisions would be covered at the same moment, and all enter the next backlog.
+   */
+  readonly #sizeClasses = Array.from({ length: 33 }, () => new FairSemaphore(1));
   #waiting = 0;
 
   constructor(engine: Context) {
@@ -85,17 +91,22 @@ export class WriteThrottle {
     const { env } = this.#engine;
     const deadline = env.monotonic() + (isLongWork ? Number.POSITIVE_INFINITY : LONGEST_WAIT_MS);
     const admitted = deferred<() => void>();
+    const sizeClass = this.#sizeClasses[Math.clz32(write.bytes)]!;
     let bytesLeft = write.bytes;
     const takeTurn = async (): Promise<void> => {
-      if (this.#hasBacklog) {
-        this.#checkMayWait(write, deadline);
-        await pause(env, TURN_MS);
-      }
-      bytesLeft = this.#hasBacklog ? bytesLeft - turnBytes() : 0;
+      if (this.#hasBacklog) this.#checkMayWait(write, deadline);
+      await (this.#hasBacklog ? pause(env, TURN_MS) : env.yieldToEventLoop?.());
+      bytesLeft -= turnBytes();
       if (bytesLeft <= 0) await new Promise<void>((endTurn) => admitted.resolve(endTurn));
     };
+    const takeTurnsWhile = async (hasBacklog: boolean): Promise<void> => {
+      while (bytesLeft > 0 && this.#hasBacklog === hasBacklog) await this.#turns.run(write.topic, takeTurn);
+    };
     const takeTurns = async (): Promise<void> => {
-      while (bytesLeft > 0) await this.#turns.run(write.topic, takeTurn);
+      while (bytesLeft > 0) {
+        if (this.#hasBacklog) await takeTurnsWhile(true);
+        else await sizeClass.run(write.topic, () => takeTurnsWhile(false));
+      }
     };
     this.#waiting++;
     void this.#topics

@@ -19,8 +19,12 @@ const CONTENT = 'x'.repeat(10_000);
 const leaseIds = async (queue: Queue, topic: string, max: number) =>
   (await queue.lease({ topics: [topic], max, maxPerTopic: max, leaseMs: 600_000 })).map(({ leaseId }) => ({ leaseId }));
 
-/** Repeats `attack` for each of `TOPICS`, while another tenant works. Throws if one of that tenant's calls fails. */
-async function workBeside(queue: Queue, loop: EventLoop, attack: (topic: string) => Promise<unknown>): Promise<void> {
+/** Repeats `attack` for each of `TOPICS`, while `work` runs. */
+async function beside<T>(
+  loop: EventLoop,
+  attack: (topic: string) => Promise<unknown>,
+  work: () => Promise<T>,
+): Promise<T> {
   let isOver = false;
   const attacks = TOPICS.map(async (topic) => {
     while (!isOver)
@@ -30,16 +34,30 @@ async function workBeside(queue: Queue, loop: EventLoop, attack: (topic: string)
       );
   });
   try {
-    for (let round = 0; round < 20; round++) {
-      await queue.enqueue('good/t', { payload: round % 2 === 0 ? 1 : CONTENT });
-      const { ack } = await queue.settle({ ack: await leaseIds(queue, 'good/t', 1) });
-      expect(ack).toMatchObject([{ ok: true }]);
-      await loop.sleep(200);
-    }
+    return await work();
   } finally {
     isOver = true;
     await Promise.all(attacks);
   }
+}
+
+/** Enqueues, leases and acks the tasks of another tenant. Throws if a call fails. */
+async function workAsGood(queue: Queue, loop: EventLoop): Promise<void> {
+  for (let round = 0; round < 20; round++) {
+    await queue.enqueue('good/t', { payload: round % 2 === 0 ? 1 : CONTENT });
+    const { ack } = await queue.settle({ ack: await leaseIds(queue, 'good/t', 1) });
+    expect(ack).toMatchObject([{ ok: true }]);
+    await loop.sleep(200);
+  }
+}
+
+/** Makes the tables take one partition at a time, in `msPerRow` for each row. */
+function slowDownTables(loop: EventLoop, msPerRow: number): void {
+  const [{ write }, disk] = [TableWriter.prototype, new Semaphore(1)];
+  vi.spyOn(TableWriter.prototype, 'write').mockImplementation(async function (this: TableWriter, rows, isRetry) {
+    await disk.run(() => loop.sleep(Math.ceil(msPerRow * rows.size)));
+    return write.call(this, rows, isRetry);
+  });
 }
 
 function slowDownJournal(loop: EventLoop, ms: number): void {
@@ -64,12 +82,12 @@ test.each(Object.keys(FLOODS))('a flood of %s into resident topics does not fill
   return inCluster(CLUSTER, async ({ queue, loop }) => {
     await fill(queue, TOPICS, 20);
     await loop.sleep(3_000);
-    const [{ write }, disk] = [TableWriter.prototype, new Semaphore(1)];
-    vi.spyOn(TableWriter.prototype, 'write').mockImplementation(async function (this: TableWriter, rows, isRetry) {
-      await disk.run(() => loop.sleep(5 * rows.size));
-      return write.call(this, rows, isRetry);
-    });
-    await workBeside(queue, loop, (topic) => FLOODS[name]!(queue, topic));
+    slowDownTables(loop, 5);
+    await beside(
+      loop,
+      (topic) => FLOODS[name]!(queue, topic),
+      () => workAsGood(queue, loop),
+    );
   });
 });
 
@@ -81,7 +99,11 @@ test('a flood of extensions does not delay commits until the store counts as dow
     for (const topic of TOPICS) leases.set(topic, await leaseIds(queue, topic, 20));
     slowDownJournal(loop, 200);
     const extend = (topic: string) => leases.get(topic)!.map((lease) => ({ ...lease, leaseMs: 600_000 }));
-    await workBeside(queue, loop, (topic) => queue.settle({ extend: extend(topic) }));
+    await beside(
+      loop,
+      (topic) => queue.settle({ extend: extend(topic) }),
+      () => workAsGood(queue, loop),
+    );
   });
 });
 
@@ -94,3 +116,19 @@ test('a lease succeeds behind late commits, while the store still confirms earli
     };
     await Promise.all(Array.from({ length: 30 }, (_, index) => work(index)));
   }));
+
+test("another tenant's many small writes get their share of bytes beside a flood of large ones", () => {
+  setKnobs({ unwrittenBytes: 6_000_000 });
+  return inCluster(CLUSTER, async ({ queue, loop }) => {
+    slowDownTables(loop, 0.25);
+    const flood = (topic: string) => queue.enqueue(topic, Array(600).fill({ payload: 1 }));
+    const enqueueSmall = async (index: number): Promise<number> => {
+      await loop.sleep(5 * index);
+      const begunAt = loop.now;
+      await queue.enqueue('good/t', { payload: index });
+      return loop.now - begunAt;
+    };
+    const work = () => Promise.all(Array.from({ length: 1_000 }, (_, index) => enqueueSmall(index)));
+    expect(Math.max(...(await beside(loop, flood, work)))).toBeLessThan(3_000);
+  });
+});
