@@ -4,6 +4,7 @@
  */
 import { KNOBS } from '../core/knobs.ts';
 import type { Change } from '../storage/store.ts';
+import { contentBytes } from '../storage/tables.ts';
 import type { State } from './state/state.ts';
 import { jsonBytes, stepBytes } from './state/task-row.ts';
 
@@ -34,18 +35,9 @@ export function decisionBytes({ changedRows, editedNames }: State): number {
   return editedNames.reduce((bytes, name) => bytes + COUNTS_BYTES + jsonBytes(name), inlineBytesOf(changedRows));
 }
 
-/**
- * The bytes that the latest decision reserves in its commit for new payloads, results and progress. Large content is
- * normally written before the commit. If that is not possible, the commit must have room for it.
- *
- * Reserving one byte per three characters is enough. A commit is full at 1 MiB, and so holds about 3 million
- * characters. At three bytes each, that is 9 MB, below the store's limit of 12 MiB.
- */
-export const contentReserve = ({ changedRows }: State): number => Math.floor(newContentLength(changedRows) / 3);
-
 /** The size of the latest decision's new content that is too small to be written ahead. Its commit must write it. */
 export const commitContentBytes = ({ changedRows }: State): number =>
-  newContentLength(changedRows, KNOBS.writeAheadBytes);
+  newContentBytes(changedRows, KNOBS.writeAheadBytes);
 
 /** Whether a change stores new content, or a new attempt history. A task that moves to another row stores both again. */
 export function addsData(change: Change): boolean {
@@ -53,14 +45,14 @@ export function addsData(change: Change): boolean {
   return [...CONTENTS, 'history'].some((column) => after?.[column] != null && after[column] !== before?.[column]);
 }
 
-/** The total length of the new payloads, results and progress that are shorter than `below`. */
-export function newContentLength(changedRows: readonly Change[], below = Number.POSITIVE_INFINITY): number {
+/** The total size of the new payloads, results and progress that are smaller than `below`. Text counts as UTF-8. */
+export function newContentBytes(changedRows: readonly Change[], below = Number.POSITIVE_INFINITY): number {
   let total = 0;
   for (const change of changedRows) {
     const [before, after] = [change.before, change.after] as unknown as readonly [Columns | null, Columns | null];
     for (const column of CONTENTS) {
-      const length = after?.[column]?.length ?? 0;
-      if (length < below && after?.[column] !== before?.[column]) total += length;
+      const bytes = after?.[column] === before?.[column] ? 0 : contentBytes(after?.[column] ?? null);
+      if (bytes < below) total += bytes;
     }
   }
   return total;

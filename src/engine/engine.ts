@@ -26,9 +26,9 @@ import { shardOfRow, type Table } from '../storage/tables.ts';
 import { watchForJump } from './clock-jump.ts';
 import {
   commitContentBytes,
-  contentReserve,
   decisionBytes,
   MAX_WRITTEN_BYTES,
+  newContentBytes,
   rewriteBytes,
   trimBytes,
 } from './commit-size.ts';
@@ -303,7 +303,8 @@ export class Engine {
         if (!(answer instanceof CacheMiss)) {
           workingSet?.unpin();
           releaseContent = this.writeAhead.end(decide);
-          writtenBytes += commits.isRemote ? contentReserve(state) : trimBytes(state, this.store.trimRows);
+          // Counts large content in full, because the commit must write it if its write-ahead has failed.
+          writtenBytes += commits.isRemote ? newContentBytes(state.changedRows) : trimBytes(state, this.store.trimRows);
           if (this.steps.areShort) writtenBytes += rewriteBytes(state, this.steps.bytes);
           if (needsCommit(answer) || !commits.isRemote) await commits.join(writtenBytes);
           // Starts a commit without waiting for it. It is needed to store the changes, or to free memory: eviction runs

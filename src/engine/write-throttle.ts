@@ -16,7 +16,7 @@ import { FairSemaphore } from '../core/fair-semaphore.ts';
 import { KNOBS } from '../core/knobs.ts';
 import { pause } from '../core/runtime.ts';
 import type { Change, Store } from '../storage/store.ts';
-import { addsData, decisionBytes, newContentLength } from './commit-size.ts';
+import { addsData, decisionBytes, newContentBytes } from './commit-size.ts';
 import { CacheMiss } from './state/cache-miss.ts';
 import type { State } from './state/state.ts';
 import { deferred } from './util/deferred.ts';
@@ -133,7 +133,7 @@ function writeOf(state: State): Write | null {
   const { changedRows } = state;
   const change = changedRows.find(isOfTask);
   if (change === undefined) return null;
-  const bytes = Math.max(decisionBytes(state), newContentLength(changedRows));
+  const bytes = Math.max(decisionBytes(state), newContentBytes(changedRows));
   if (bytes <= turnBytes() && !changedRows.some(addsData)) return null;
   return { topic: (change.after ?? change.before)!.topic, bytes };
 }

@@ -3,6 +3,7 @@ import { isDeepStrictEqual } from 'node:util';
 import { expect, onTestFinished, test, vi } from 'vitest';
 import { KNOBS } from '../../src/core/knobs.ts';
 import { systemRuntime } from '../../src/storage/cassandra/cql/system-runtime.ts';
+import { Journal } from '../../src/storage/cassandra/journal.ts';
 import { StoreUnavailableError } from '../../src/storage/store.ts';
 import type { DelayedRow } from '../../src/storage/tables.ts';
 import { delayed, insertAll } from '../storage/rows.ts';
@@ -98,4 +99,17 @@ test('a scan waits for slow tables for as long as they take writes, but not for 
   };
   await insert(Array.from({ length: 5 * KNOBS.batchRows }, (_, index) => ({ ...delayed('b'), uid: `${index}` })));
   expect(await store.scan('apiKey', null, 1)).toEqual([]);
+});
+
+test.each(['a', 'あ'])('commits share a record if their content was written ahead: 390 KB of %s', async (letter) => {
+  const { store } = await memoryKeyspace();
+  const payload = `"${letter.repeat(390_000 / Buffer.byteLength(letter))}"`;
+  const commits = Array.from({ length: 20 }, (_, index) => [
+    { table: 'delayed' as const, before: null, after: { ...delayed(`t${index}`), payload } },
+  ]);
+  await Promise.all(commits.map((changes) => store.writeAhead(changes)?.written));
+  const append = vi.spyOn(Journal.prototype, 'append');
+  await Promise.all(commits.map((changes) => store.commit(changes, [])));
+  // The first commit may start a record of its own.
+  expect(append.mock.calls.length).toBeLessThanOrEqual(2);
 });

@@ -11,7 +11,7 @@
  */
 import { KNOBS } from '../../core/knobs.ts';
 import { type Change, type Store, StoreUnavailableError } from '../../storage/store.ts';
-import type { Task, TaskRow } from '../../storage/tables.ts';
+import { contentBytes, type Task, type TaskRow } from '../../storage/tables.ts';
 import { type Deferred, deferred } from '../util/deferred.ts';
 import { CacheMiss, type WriteRequest } from './cache-miss.ts';
 
@@ -104,8 +104,8 @@ export class ContentWriteAhead {
 }
 
 function hasLargeContent({ after }: Change): boolean {
-  const { payload, result } = (after ?? {}) as Partial<Task>;
-  return Math.max(payload?.length ?? 0, result?.length ?? 0) >= KNOBS.writeAheadBytes;
+  const { payload = null, result = null } = (after ?? {}) as Partial<Task>;
+  return Math.max(contentBytes(payload), contentBytes(result)) >= KNOBS.writeAheadBytes;
 }
 
 const logsWithNewTasks = (changes: readonly Change[]): ReadonlySet<string> =>

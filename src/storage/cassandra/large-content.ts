@@ -7,11 +7,12 @@
  * a crash, a failover or a failed deletion can leave orphaned chunks behind.
  */
 import { isDeepStrictEqual } from 'node:util';
+import { heapBytesOf } from '../../core/json.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import type { Runtime } from '../../core/runtime.ts';
 import { TransferWindow } from '../../core/transfer-window.ts';
 import type { Change, WriteAhead } from '../store.ts';
-import type { Content, Table, Task } from '../tables.ts';
+import { type Content, contentBytes, type Table, type Task } from '../tables.ts';
 import {
   CONTENTS,
   type ContentColumn,
@@ -80,6 +81,10 @@ function fitIntoRecord(values: readonly NewValue[]): boolean {
 const cellOf = (table: Table, key: object, column: string): string =>
   `${column}/${rowName(table, key)}/${partitionName(table, key)}`;
 
+/** Whether a write-ahead has stored this value. */
+const holds = (ahead: WrittenAhead | undefined, column: ContentColumn, content: Content | null): boolean =>
+  ahead?.chunks != null && isDeepStrictEqual(ahead.task[column], content);
+
 export class LargeContent {
   readonly #writer: TableWriter;
   readonly #runtime: Runtime;
@@ -100,7 +105,7 @@ export class LargeContent {
   /** See `Store.writeAhead`. @param nextTime returns a timestamp above those of all records so far */
   writeAhead(changes: readonly Change[], nextTime: () => number): WriteAhead | null {
     const values = changes.flatMap(newValuesOf);
-    const smaller = values.filter(({ content }) => content.length < KNOBS.writeAheadBytes);
+    const smaller = values.filter(({ content }) => contentBytes(content) < KNOBS.writeAheadBytes);
     const inCommit = new Set(fitIntoRecord(smaller) ? smaller : []);
     const ahead = values.filter((value) => !inCommit.has(value));
     if (ahead.length === 0) return null;
@@ -119,6 +124,21 @@ export class LargeContent {
         for (const write of writes) write.release();
       },
     };
+  }
+
+  /** The part of a commit's size that was written ahead, and so takes no room in its journal record. */
+  bytesAheadOf({ changes }: PendingCommit): number {
+    if (this.#ahead.size === 0) return 0;
+    let bytes = 0;
+    for (const [{ table, key }, after] of changes) {
+      if (after === null || !hasParts(table)) continue;
+      for (const column of CONTENTS) {
+        const content = (after as Task)[column];
+        if (content !== null && holds(this.#ahead.get(cellOf(table, key, column)), column, content))
+          bytes += heapBytesOf(content);
+      }
+    }
+    return bytes;
   }
 
   /**
@@ -182,7 +202,7 @@ export class LargeContent {
     const cell = cellOf(table, task, column);
     const chunks = this.#newChunks(task, column, time);
     const write = () => this.#write(table, task, chunks);
-    const written = isMoved ? this.#window.run(task.topic, content.length, write) : write();
+    const written = isMoved ? this.#window.run(task.topic, contentBytes(content), write) : write();
     const ahead: WrittenAhead = { table, task, chunks: null, isUsed: false };
     this.#ahead.set(cell, ahead);
     return {
@@ -201,7 +221,7 @@ export class LargeContent {
     const cell = this.#ahead.size === 0 ? '' : cellOf(table, key, column);
     const ahead = this.#ahead.get(cell);
     if (ahead === undefined) return null;
-    ahead.isUsed = ahead.chunks !== null && isDeepStrictEqual(ahead.task[column], content);
+    ahead.isUsed = holds(ahead, column, content);
     this.#ahead.delete(cell);
     return ahead.isUsed ? { ...ahead.chunks!, content: content! } : null;
   }

@@ -89,12 +89,12 @@ export class RecordBatcher {
 
   async #run(): Promise<void> {
     while (this.#waiters.length > 0) {
-      const group = this.#takeGroup();
+      const { group, bytes } = this.#takeGroup();
       const commits = group.map(({ commit }) => commit);
       const time = this.#journal.nextTime();
       let draft: Draft;
       try {
-        draft = await this.#append(commits, time);
+        draft = await this.#append(commits, bytes, time);
       } catch (error) {
         if (error instanceof FencedError) this.fenced = error;
         if (error instanceof StoreUnavailableError) this.#large.rollBack(commits);
@@ -110,8 +110,7 @@ export class RecordBatcher {
     this.running = null;
   }
 
-  async #append(commits: readonly PendingCommit[], time: number): Promise<Draft> {
-    const bytes = commits.reduce((sum, commit) => sum + commit.bytes, 0);
+  async #append(commits: readonly PendingCommit[], bytes: number, time: number): Promise<Draft> {
     const largeBytes = bytes > KNOBS.recordBytes ? KNOBS.largeInLargeRecordBytes : KNOBS.largeBytes;
     let writes = this.#large.writesOf(commits, largeBytes, time);
     const draftOf = (commits: readonly PendingCommit[]) =>
@@ -172,14 +171,15 @@ export class RecordBatcher {
     return new Map(left);
   }
 
-  /** Removes and returns the oldest waiting commits, as many as fit into one journal record. */
-  #takeGroup(): readonly Waiter[] {
+  /** Removes and returns the oldest waiting commits, as many as fit into one journal record, and their size. */
+  #takeGroup(): { readonly group: readonly Waiter[]; readonly bytes: number } {
     let [count, bytes] = [0, 0];
     for (const { commit } of this.#waiters) {
-      bytes += commit.bytes;
-      if (count > 0 && bytes > KNOBS.recordBytes) break;
+      const more = Math.max(0, commit.bytes - this.#large.bytesAheadOf(commit));
+      if (count > 0 && bytes + more > KNOBS.recordBytes) break;
+      bytes += more;
       count++;
     }
-    return this.#waiters.splice(0, count);
+    return { group: this.#waiters.splice(0, count), bytes };
   }
 }
