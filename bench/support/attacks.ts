@@ -61,6 +61,7 @@ const TASKS = `/v1${topic('t')}/tasks`;
 const LARGE_TASKS = `/v1${topic('large')}/tasks`;
 const large = { tasks: [{ payload: 'x'.repeat(1_000_000) }] };
 const numbers = `{"tasks":[{"payload":[${'0,'.repeat(4_000_000)}0]}]}`;
+const movingIds: string[] = [];
 const schedule = { topic: 'evil/s', pattern: '* * * * * *', payload: 'x'.repeat(100_000) };
 const presence = (evil: Attacker, index: number, bytes = 0): string =>
   evil.request('POST /v1/leases/presence', `{"worker":"w${index}","returnAfterMs":${HOURS_12}}`.padEnd(bytes));
@@ -120,6 +121,13 @@ export const ATTACKS: Readonly<Record<string, Attack>> = {
   'far-cursor': { callers: 1, call: (evil) => evil.call(`GET ${TASKS}?order=newest&after=4-999999999999999`) },
   'long-query': { callers: 1, call: (evil) => evil.call(`GET /v1/topics?${'a&'.repeat(7_000)}`) },
   schedules: { callers: 1, call: (evil, index) => evil.call(`PUT /v1/schedules/evil%2F${index}`, schedule) },
+  receipts: {
+    callers: 32,
+    call: (evil, index) => {
+      const tasks = times(200, (at) => ({ topic: `evil/receipts/${at % 50}`, payload: 0, messageId: 'm' }));
+      return evil.call('POST /v1/tasks', { producer: { id: `${index}`, sequence: 0 }, tasks });
+    },
+  },
   'prefix-settings': { callers: 1, call: (evil, index) => evil.call(`PUT /v1${topic(`${index}/*`)}`, { weight: 2 }) },
 
   // ── Small calls that start long work
@@ -147,6 +155,20 @@ export const ATTACKS: Readonly<Record<string, Attack>> = {
     callers: 10,
     prepare: fillDeadLetters,
     call: (evil, index) => evil.call(`POST /v1/admin${topic(`dead/${index % 30}`)}/redrive`, {}),
+  },
+  'moving-tasks': {
+    callers: 32,
+    prepare: async (evil) => {
+      const task = { topic: 'evil/moved', payload: 'あ'.repeat(125_000) };
+      for (let at = 0; at < 32; at++) {
+        const { tasks } = JSON.parse(await evil.call('POST /v1/tasks', { tasks: [task] }));
+        movingIds.push(tasks[0].id);
+      }
+    },
+    call: (evil, index) => {
+      const id = movingIds[index % movingIds.length];
+      return evil.call(`PATCH /v1${topic('moved')}/tasks/${id}`, { priority: index % 64 < 32 ? 9 : 1 });
+    },
   },
   'lapsing-leases': {
     callers: 20,

@@ -1,10 +1,10 @@
 /**
- * The write throttle delays decisions that change tasks, while a remote store has a *backlog* (Q10): too many
+ * The write throttle delays decisions that store data, while a remote store has a *backlog* (Q10): too many
  * unconfirmed commits, or too many rows that its tables lack. If one tenant could grow a backlog, the others would wait
  * for seconds, get `store-full`, and suffer a slow failover.
  *
- * It judges a decision by its changes, so it covers publishers, workers, redrives and timers alike. Only a small lease,
- * extension or plain ack never waits.
+ * It judges a decision by its changes, so it covers publishers, workers, redrives, timers and settings alike. A small
+ * decision that adds no data, such as a lease, an extension or a plain ack, never waits.
  *
  * Topics take turns by their prefixes, as in deficit round robin (Shreedhar and Varghese, 1995). A decision goes on
  * when its turns cover its size. So tenants get equal shares of bytes, however large their calls are. A turn takes
@@ -16,6 +16,7 @@ import { FairSemaphore } from '../core/fair-semaphore.ts';
 import { KNOBS } from '../core/knobs.ts';
 import { pause } from '../core/runtime.ts';
 import type { Change, Store } from '../storage/store.ts';
+import type { Table } from '../storage/tables.ts';
 import { addsData, decisionBytes, newContentBytes } from './commit-size.ts';
 import { CacheMiss } from './state/cache-miss.ts';
 import type { State } from './state/state.ts';
@@ -27,10 +28,12 @@ const TURN_MS = 10;
 const turnBytes = (): number => KNOBS.recordBytes / 512;
 const LONGEST_WAIT_MS = 10_000;
 const TOO_FAST = 'Writes arrive faster than the database stores them; try again in a moment, or send less at once';
+/** Besides those of tasks, the tables in which callers can write many rows, or large ones. */
+const OTHER_TABLES: ReadonlySet<Table> = new Set(['message', 'producer', 'schedule', 'topic']);
 
 /** A decision that must wait. */
 interface Write {
-  /** The topic of the first changed task. */
+  /** The topic under which the decision takes its turns. */
   readonly topic: string;
   readonly bytes: number;
 }
@@ -131,12 +134,15 @@ export class WriteThrottle {
 /** Describes the running decision. Null: it never waits. */
 function writeOf(state: State): Write | null {
   const { changedRows } = state;
-  const change = changedRows.find(isOfTask);
+  const task = changedRows.find(({ table }) => table === 'task' || table === 'delayed');
+  const change = task ?? changedRows.find(({ table }) => OTHER_TABLES.has(table));
   if (change === undefined) return null;
   const bytes = Math.max(decisionBytes(state), newContentBytes(changedRows));
-  if (bytes <= turnBytes() && !changedRows.some(addsData)) return null;
-  return { topic: (change.after ?? change.before)!.topic, bytes };
+  if (bytes <= turnBytes() && !changedRows.some(task === undefined ? isInsert : addsData)) return null;
+  const row = (change.after ?? change.before)!;
+  const topic = 'topic' in row ? row.topic : state.firstTopic;
+  // Without tasks, queues under a name that no topic can have. So a pause does not wait behind its topic's enqueues.
+  return { topic: task === undefined ? `${topic}\n` : topic, bytes };
 }
 
-const isOfTask = (change: Change): change is Extract<Change, { table: 'task' | 'delayed' }> =>
-  change.table === 'task' || change.table === 'delayed';
+const isInsert = ({ before }: Change): boolean => before === null;

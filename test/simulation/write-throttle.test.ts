@@ -68,6 +68,7 @@ function slowDownJournal(loop: EventLoop, ms: number): void {
   });
 }
 
+let uniques = 0;
 const FAILURE = { delayMs: 0, error: { name: 'Error', stack: 'x'.repeat(4_000) } };
 const FLOODS: Readonly<Record<string, (queue: Queue, topic: string) => Promise<unknown>>> = {
   payloads: (queue, topic) => queue.enqueue(topic, Array(5).fill({ payload: CONTENT })),
@@ -75,9 +76,15 @@ const FLOODS: Readonly<Record<string, (queue: Queue, topic: string) => Promise<u
     queue.settle({ ack: (await leaseIds(queue, topic, 5)).map((lease) => ({ ...lease, result: CONTENT })) }),
   histories: async (queue, topic) =>
     queue.settle({ nack: (await leaseIds(queue, topic, 20)).map((lease) => ({ ...lease, ...FAILURE })) }),
+  receipts: (queue, topic) =>
+    queue.enqueueMany(Array(100).fill({ topic, payload: 1, messageId: 'm' }), {
+      producer: { id: `${uniques++}`, sequence: 0 },
+    }),
+  schedules: (queue, topic) => queue.setSchedule(`s${uniques++}`, { topic, pattern: '0 0 1 1 *', payload: CONTENT }),
+  settings: (queue, topic) => queue.configure(`${topic}-${uniques++}`, { maxInFlight: 1 }),
 };
 
-test.each(Object.keys(FLOODS))('a flood of %s into resident topics does not fill the row buffer', (name) => {
+test.each(Object.keys(FLOODS))('a flood of %s does not fill the row buffer', (name) => {
   setKnobs({ unwrittenBytes: 3_000_000, recordBytes: 100_000 });
   return inCluster(CLUSTER, async ({ queue, loop }) => {
     await fill(queue, TOPICS, 20);
@@ -130,5 +137,19 @@ test("another tenant's many small writes get their share of bytes beside a flood
     };
     const work = () => Promise.all(Array.from({ length: 1_000 }, (_, index) => enqueueSmall(index)));
     expect(Math.max(...(await beside(loop, flood, work)))).toBeLessThan(3_000);
+  });
+});
+
+test('a pause does not wait behind the throttled enqueues of its topic', () => {
+  setKnobs({ unwrittenBytes: 3_000_000, recordBytes: 100_000 });
+  return inCluster(CLUSTER, async ({ queue, loop }) => {
+    slowDownTables(loop, 5);
+    const pause = async (): Promise<number> => {
+      await loop.sleep(3_000);
+      const begunAt = loop.now;
+      await queue.pause('evil/t');
+      return loop.now - begunAt;
+    };
+    expect(await beside(loop, () => FLOODS.payloads!(queue, 'evil/t'), pause)).toBeLessThan(1_000);
   });
 });

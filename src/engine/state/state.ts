@@ -72,7 +72,11 @@ interface Decision {
   readonly snapshots: Snapshot[];
   readonly topics: Topic[];
   trimmedRows: number;
+  /** The first topic that the decision has read. Empty: none. */
+  firstTopic: string;
 }
+
+const newDecision = (): Decision => ({ rows: [], snapshots: [], topics: [], trimmedRows: 0, firstTopic: '' });
 
 /** For each log or prefix that was changed since the last commit, its row as the store has it. */
 type StoredRows = Map<Log | Prefix, Snapshot['before']>;
@@ -85,7 +89,7 @@ export class State {
   readonly #cache: RowCache;
   readonly #observer: StateObserver;
   readonly #owns: Owns;
-  #decision: Decision = { rows: [], snapshots: [], topics: [], trimmedRows: 0 };
+  #decision = newDecision();
   /** The changes for the next commit, apart from dirty rows. */
   #unsent = { trimmed: [] as TrimmedRange[], stored: new Map() as StoredRows, topics: new Set<Topic>() };
 
@@ -104,6 +108,7 @@ export class State {
   topic(name: string): Topic {
     const topic = this.topics.get(name);
     if (topic === undefined) throw new CacheMiss([{ topic: name }]);
+    this.#decision.firstTopic ||= name;
     return topic;
   }
 
@@ -155,7 +160,7 @@ export class State {
    * @throws the decision's own errors; QueueError `topic-damaged` if it changes a quarantined topic
    */
   attempt<A>(decide: () => A): A | CacheMiss {
-    const decision: Decision = { rows: [], snapshots: [], topics: [], trimmedRows: 0 };
+    const decision = newDecision();
     this.#decision = decision;
     let answer: A;
     try {
@@ -186,6 +191,11 @@ export class State {
   /** The rows that the running decision has changed so far. */
   get changedRows(): readonly Change[] {
     return this.#decision.rows;
+  }
+
+  /** The first topic that the running decision has read. Empty: none. */
+  get firstTopic(): string {
+    return this.#decision.firstTopic;
   }
 
   /** The sum of the costs that the latest decision has passed to `trim`, in rows. */
