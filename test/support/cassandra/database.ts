@@ -3,7 +3,7 @@
  *
  * 1. the one that EBBMARK_TEST_CASSANDRA names (`host:port`, several with commas, then `?dc=…` where needed);
  * 2. else one in Docker, where an engine answers;
- * 3. else one from Maven's jars, where there are Java 17 (or 11) and Maven.
+ * 3. else one from Maven's jars, where there are Java 17 and Maven.
  *
  * If none is available, the tests are skipped. In CI they fail instead.
  */

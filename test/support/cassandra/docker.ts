@@ -1,7 +1,4 @@
-/**
- * Cassandra in a container, for machines with Docker. testcontainers is loaded only when it is asked for: it takes a
- * second, and its newer versions need a newer Node than this package does.
- */
+/** Cassandra in a container, for machines with Docker. testcontainers takes a second to load, so it loads on demand. */
 
 const IMAGE = 'cassandra:5.0';
 const CQL_PORT = 9042;
@@ -24,8 +21,8 @@ export async function dockerFault(): Promise<string | null> {
     const { getContainerRuntimeClient } = await import('testcontainers');
     await getContainerRuntimeClient();
     return null;
-  } catch (error) {
-    return error instanceof TypeError ? 'testcontainers does not run on this Node' : 'no engine answers';
+  } catch {
+    return 'no engine answers';
   }
 }
 

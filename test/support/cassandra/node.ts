@@ -9,7 +9,7 @@ import { setTimeout as wait } from 'node:timers/promises';
 import { promisify } from 'node:util';
 import cassandra from 'cassandra-driver';
 import { freePort } from '../free-port.ts';
-import { cassandraJars } from './jars.ts';
+import { cassandraJars, cassandraJava } from './jars.ts';
 
 const { RoundRobinPolicy } = cassandra.policies.loadBalancing;
 
@@ -55,15 +55,15 @@ const READY = 'Starting listening for CQL clients';
 /** The number of log lines in the error if a node fails to start. */
 const TOLD_LINES = 15;
 
-/** Starts a node and waits until it takes CQL. */
+/** Starts a node and waits until it takes CQL. Check `jarsFault` first. */
 export async function startNode(options: NodeOptions): Promise<CassandraNode> {
-  const jars = await cassandraJars();
+  const [java, jars] = [(await cassandraJava())!, await cassandraJars()];
   const conf = join(options.directory, 'conf');
   await mkdir(conf, { recursive: true });
   await writeFile(join(conf, 'cassandra.yaml'), yaml(options));
   await writeFile(join(conf, 'logback.xml'), LOGBACK);
   const env = { ...process.env, ...options.env };
-  const child = spawn('java', javaArguments(options, conf, jars), { env, stdio: ['ignore', 'pipe', 'pipe'] });
+  const child = spawn(java, javaArguments(options, conf, jars), { env, stdio: ['ignore', 'pipe', 'pipe'] });
   const ended = once(child, 'exit').then(() => {});
   await ready(child, options.address);
   // The node logs that it is ready just before it binds the port.
@@ -110,8 +110,9 @@ export async function startCluster(
 /** Runs `nodetool repair --full` on a node of `startCluster`. @throws if the repair fails, as it does while a node is down */
 export async function repair({ directory, jmxPort }: NodeOptions): Promise<void> {
   const nodetool = ['org.apache.cassandra.tools.NodeTool', '--host', '127.0.0.1', '--port', String(jmxPort)];
-  const java = ['-Xmx128m', ...FRUGAL_JAVA, ...modulesAndClassPath(join(directory, 'conf'), await cassandraJars())];
-  const run = () => promisify(execFile)('java', [...java, ...nodetool, 'repair', '--full'], { timeout: REPAIR_MS });
+  const java = (await cassandraJava())!;
+  const flags = ['-Xmx128m', ...FRUGAL_JAVA, ...modulesAndClassPath(join(directory, 'conf'), await cassandraJars())];
+  const run = () => promisify(execFile)(java, [...flags, ...nodetool, 'repair', '--full'], { timeout: REPAIR_MS });
   await run().catch((error: Error) => {
     // Without its connection, nodetool skips the remaining keyspaces. If the node has died, the second run fails too.
     if (!error.message.includes('JMX connection closed')) throw error;
