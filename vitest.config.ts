@@ -38,7 +38,7 @@ const COMMON = {
   pool: 'forks',
   globalSetup: BUILT,
   setupFiles: ['test/support/setup.ts'],
-  experimental: { fsModuleCache: true },
+  fsModuleCache: true,
 };
 
 const PARALLEL = {

@@ -44,7 +44,8 @@ export function guardedConnector(
     );
   };
   // With autoSelectFamily, Node asks for all addresses of a name.
-  const connect = buildConnector({ lookup, autoSelectFamily: true });
+  // Offers only HTTP/1.1, because `fetch.ts` detects resets and oversized headers only there.
+  const connect = buildConnector({ lookup, autoSelectFamily: true, allowH2: false });
   return (target, callback) => {
     // Node looks up no literal address.
     const refusal = isIP(target.hostname) ? refusalOf(target.hostname) : null;

@@ -68,7 +68,7 @@ export class Results {
   /** A URL, and the URLs to which its stored redirects lead. A reopened redirect no longer counts. */
   redirectsOf(url: string | null): readonly string[] {
     const urls = new Set<string>();
-    for (let next = url; next !== null && !urls.has(next); ) {
+    for (let next = url; next !== null && !urls.has(next);) {
       urls.add(next);
       const row = this.find(next);
       next = row?.error === REOPENED ? null : (row?.location ?? null);

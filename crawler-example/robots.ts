@@ -30,12 +30,10 @@ const robotsParser = robotsParserModule as unknown as (
   text: string,
 ) => { isAllowed(url: string, agent: string): boolean | undefined; getCrawlDelay(agent: string): number | undefined };
 
-/**
- * Rules and URLs must have one encoding (§2.2.2). The parser encodes a rule with `encodeURI`, and takes a URL as it is. A
- * `*` or `$` in a URL is no special character (§2.2.3).
- */
-const RAW_IN_RULE = /'|\$(?!$)/g;
-const RAW_IN_URL = /['$*[\]{}|^`\\]/g;
+/** Rules and URLs must have one encoding (§2.2.2). The parser encodes both, but leaves brackets as they are. */
+const RAW_IN_URL = /[[\]]/g;
+/** A `$` is special only at the end of a rule (§2.2.3). */
+const RAW_IN_RULE = /[[\]]|\$(?!$)/g;
 const percentEncode = (character: string): string => `%${character.charCodeAt(0).toString(16).toUpperCase()}`;
 
 function comparable(url: string): string {

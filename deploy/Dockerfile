@@ -6,7 +6,7 @@
 # It listens on loopback, which nothing outside the container reaches. Set EBBMARK_LISTEN=0.0.0.0:8080, and either create an
 # API key first (docs/keys.md), or set EBBMARK_ALLOW_PUBLIC=on and let only trusted programs reach the port.
 
-FROM node:24-slim AS build
+FROM node:26-slim AS build
 WORKDIR /app
 # Docker keeps the installed packages until one of these two files changes.
 COPY package.json package-lock.json ./
@@ -16,10 +16,9 @@ COPY scripts scripts
 COPY schema schema
 COPY src src
 RUN npm run build
-# Removes the development packages. The lock file has better-sqlite3 12, for Node 20; version 13 brings its binaries.
-RUN npm install --no-save --omit=dev --ignore-scripts --no-audit --no-fund better-sqlite3@13
+RUN npm prune --omit=dev --ignore-scripts --no-audit --no-fund
 
-FROM node:24-slim
+FROM node:26-slim
 # The root file system may be read-only, so SQLite puts its temporary files beside the store.
 ENV NODE_ENV=production \
     EBBMARK_STORE=sqlite:/data/ebbmark.db \

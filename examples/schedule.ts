@@ -20,7 +20,7 @@ const schedule = await queue.setSchedule('heartbeat', {
 });
 console.log('next runs:', schedule.next.map((at) => new Date(at).toISOString()).join(', '));
 
-for (let done = 0; done < 3; ) {
+for (let done = 0; done < 3;) {
   for (const task of await queue.lease({ topics: ['monitor'], max: 10, waitMs: 10_000 })) {
     console.log(`run of ${task.metadata['ebbmark-fired-for']}:`, task.payload);
     await queue.settle({ ack: [{ leaseId: task.leaseId }] });

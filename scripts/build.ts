@@ -2,8 +2,8 @@
  * Builds the package into `dist`: ES modules by tsc, and CommonJS beside them (`dist/cjs`) by rolldown. Does nothing where
  * no source has changed since the last build.
  *
- * CommonJS is for Jest and for Node before 22.10, which cannot `require` an ES module. Any other Node gets the ES modules
- * from `import` and `require` alike (the condition `module-sync` in package.json), so that no process has two copies.
+ * CommonJS is for Jest, whose loader cannot `require` an ES module without a flag. Node itself gets the ES modules from
+ * `import` and `require` alike (the condition `module-sync` in package.json), so that no process has two copies.
  *
  * The entry points are the keys of `exports` in package.json: `ebbmark/client` is `src/client/index.ts`.
  */

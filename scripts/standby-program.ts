@@ -16,7 +16,7 @@ export function generate(): string {
     entryPoints: ['standby-thread.ts'],
     bundle: true,
     platform: 'node',
-    target: 'node20',
+    target: 'node26',
     write: false,
   });
   return [

@@ -6,7 +6,7 @@ const FLAG = /--max[-_]old[-_]space[-_]size=(\d+)/g;
 
 /**
  * The bytes that long-lived objects may take. V8's `heap_size_limit` overstates them, because it includes the young
- * generation: `--max-old-space-size=256` gives 304 MiB on Node 20, and 448 MiB on Node 24.
+ * generation: `--max-old-space-size=256` gives 352 MiB.
  */
 export function heapSize(): number {
   const options = [process.env.NODE_OPTIONS, ...process.execArgv].join(' ');

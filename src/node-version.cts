@@ -6,18 +6,11 @@ const manifest: { readonly version: string; readonly engines: { readonly node: s
 /** @returns an error message if the Node version is too old, otherwise null */
 function tooOld(found: string): string | null {
   const needed = manifest.engines.node.replace('>=', '');
-  const [major, minor] = numbers(found);
-  const [neededMajor, neededMinor] = numbers(needed);
-  if (major > neededMajor || (major === neededMajor && minor >= neededMinor)) return null;
+  if (Number.parseInt(found.replace('v', ''), 10) >= Number(needed)) return null;
   return (
     `ebbmark ${manifest.version} needs Node.js ${needed} or newer, but this is Node.js ${found.replace('v', '')}. ` +
-    'Install a newer version from https://nodejs.org, or switch to one, for example with: nvm install 22'
+    `Install a newer version from https://nodejs.org, or switch to one, for example with: nvm install ${needed}`
   );
-}
-
-function numbers(version: string): readonly [number, number] {
-  const parts = version.replace('v', '').split('.');
-  return [Number(parts[0]), Number(parts[1])];
 }
 
 export = { tooOld };

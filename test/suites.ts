@@ -36,7 +36,6 @@ const SLOW_IN_CI = [
 ];
 
 const FAST = '--project fast --project fast-isolated --project thorough';
-const NODE_24 = 'test/node-24.sh --project fast --project fast-isolated';
 
 /** The mutants of CI: one for each kind of checker. */
 const MUTANTS_IN_CI = [
@@ -47,26 +46,8 @@ const MUTANTS_IN_CI = [
 /** CI runs the same tests each time: lists and seeds are fixed. To add a suite, add a line. A command that exits with 77 counts as skipped. */
 export const SUITES: readonly Suite[] = [
   { name: 'check', minutes: 1.5, short: 'npm run check' },
-  {
-    name: 'fast',
-    minutes: 12,
-    short: `vitest run ${FAST} --project aws --project dashboard`,
-    full: `vitest run ${FAST} --project aws --project dashboard --project cli`,
-  },
-  {
-    name: 'cli-24',
-    minutes: 3,
-    // CI runs these tests only on Node 24. The suites `slow`, `package` and `python` start the command line on Node 20.
-    short: 'test/node-24.sh --project cli',
-  },
-  {
-    name: 'node-24',
-    minutes: 2,
-    background: true,
-    // The suite `fast` has run all of these on Node 20. CI repeats those of the SQLite driver and of sockets.
-    short: `${NODE_24} test/storage http/bodies http/connections http/stop http/tls`,
-    full: NODE_24,
-  },
+  { name: 'fast', minutes: 12, short: `vitest run ${FAST} --project aws --project dashboard` },
+  { name: 'cli', minutes: 3, short: 'vitest run --project cli' },
   {
     name: 'package',
     minutes: 7,

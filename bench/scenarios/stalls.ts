@@ -61,7 +61,7 @@ async function run(server: Server, { tasks, taskOf }: Load) {
     );
   }
   await inBatches(tasks, async (_from, length) => {
-    for (let left = length; left > 0; ) left -= (await server.work({ max: left })).length;
+    for (let left = length; left > 0;) left -= (await server.work({ max: left })).length;
   });
   return server.report();
 }

@@ -44,7 +44,7 @@ export async function runCrawl({
     [DAY_MS, 3 * DAY_MS].map((delayMs) => ({ payload: PAYLOAD, delayMs })),
   );
   for (let round = 1; round <= warmUpRounds; round++) await runRound(queues[round % queues.length]!, -round, topics);
-  for (const endAt = performance.now() + seconds * 1_000; performance.now() < endAt; ) {
+  for (const endAt = performance.now() + seconds * 1_000; performance.now() < endAt;) {
     if (rounds.length % 60 === 0) progress(`crawl: ${Math.round((endAt - performance.now()) / 1_000)} s left`);
     const queue = queues[rounds.length % queues.length]!;
     const [times] = await Promise.all([runRound(queue, rounds.length, topics), sleep(ROUND_MS)]);
@@ -81,7 +81,7 @@ function ignoreEmpty(error: { readonly code?: string }): void {
 }
 
 async function fetchPages(queue: HttpQueue): Promise<void> {
-  for (let left = PER_ROUND.pages; left > 0; ) {
+  for (let left = PER_ROUND.pages; left > 0;) {
     const tasks = await queue.lease({ topics: ['tenant/*'], max: left, waitMs: 20_000 });
     if (tasks.length === 0) throw new Error('crawl: a lease has found no task');
     await queue.settle({ ack: tasks.map(({ leaseId }) => ({ leaseId })) });

@@ -42,7 +42,7 @@ export function inTimeZone(local: Timetable, timeZone: string, horizonMs: number
   const format = formats.get(timeZone)!;
 
   const search = (start: number, direction: 1 | -1): number | null => {
-    for (let from = start; Math.abs(from - start) < horizonMs; ) {
+    for (let from = start; Math.abs(from - start) < horizonMs;) {
       const offset = offsetAt(format, from);
       const match = direction === 1 ? local.next(from + offset - SECOND_MS) : local.previous(from + offset + SECOND_MS);
       if (match === null) return null;

@@ -105,7 +105,7 @@ export async function checkDelayed(audit: Audit, log: CheckpointRow): Promise<vo
   const { topic } = log;
   const tally: Counts = { ...NO_COUNTS };
   const limit = pageRowsAt(log, 0);
-  for (let from = { topic, dueAt: 0, uid: '' }; ; ) {
+  for (let from = { topic, dueAt: 0, uid: '' }; ;) {
     const page = await audit.store.readRange('delayed', from, limit);
     const rows = await checkTasks(audit, page);
     for (const { dueAt } of rows) tally.wakeAt = Math.min(tally.wakeAt ?? dueAt, dueAt);

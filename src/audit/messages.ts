@@ -5,7 +5,6 @@
  * repair drops a row as a duplicate only after it has read a second row of the same task.
  */
 import { DEAD_TIER } from '../core/bounds.ts';
-import { groupBy } from '../core/group-by.ts';
 import { messageIdKey, uidKey } from '../core/message-keys.ts';
 import { isFiringId } from '../core/schedule.ts';
 import { type AnyTask, parsePlace, placeOf } from '../engine/state/task-id.ts';
@@ -209,7 +208,7 @@ export async function deleteFreedIds(audit: Audit, rows: readonly MessageRow[]):
       settledAt !== null && keepUntil === null && heldBy === null && !isFiringId(key.slice(1)),
   );
   const deletions: Change[] = [];
-  for (const [topic, ofTopic] of groupBy(permanent, (row) => row.topic)) {
+  for (const [topic, ofTopic] of Map.groupBy(permanent, (row) => row.topic)) {
     const [topicRow = null] = await store.read('topic', [{ topic }]);
     const generation = await generationOf(audit, topic, topicRow);
     // Keeps the row of a task that still exists, because callers find the task through it.

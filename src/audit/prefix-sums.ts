@@ -86,8 +86,7 @@ async function sumsOf(store: AuditableStore, isSelected: (prefix: string) => boo
     if (log.lane === null) continue;
     const shard = shardOf(log.topic, store.shards);
     for (const prefix of prefixesOf(log.topic).filter(isSelected)) {
-      const row = rows.get(`${shard}/${prefix}`) ?? emptySums(prefix, shard);
-      rows.set(`${shard}/${prefix}`, row);
+      const row = rows.getOrInsertComputed(`${shard}/${prefix}`, () => emptySums(prefix, shard));
       // The scan returns a topic's checkpoints one after another, so this counts each topic once.
       if (log.topic !== lastTopic) row.topics++;
       addLog(row, log);

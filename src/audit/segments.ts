@@ -63,7 +63,7 @@ export async function* taskPages(
   const { topic, tier } = log;
   for (const segment of segments) {
     const end = store.readSegment ? (segment + 1) * store.segmentSize : Number.POSITIVE_INFINITY;
-    for (let id = segment * store.segmentSize; id < end; ) {
+    for (let id = segment * store.segmentSize; id < end;) {
       const [from, limit] = [{ topic, tier, id }, pageRowsAt(log, id)];
       const rows = await (store.readSegment?.(from, limit) ?? store.readRange('task', from, limit));
       yield rows;

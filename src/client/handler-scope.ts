@@ -19,25 +19,12 @@ export interface HandlerScope {
 const scopes = new AsyncLocalStorage<HandlerScope>();
 const resultWaits = new Set<{ readonly scope: HandlerScope; readonly topic: string }>();
 
-/** `scopes` is disabled when no handler has run for this long, because before Node 24 it slows down every promise. */
-const IDLE_MS = 200;
-
-let running = 0;
-let idleTimer: NodeJS.Timeout | null = null;
-
 /**
  * Calls a handler in its own AsyncResource. So an AsyncLocalStorage value that the handler sets cannot leak into the
- * slot's next task. Call `handlerEnded` afterwards.
+ * slot's next task.
  */
 export function inHandlerScope<T>(scope: HandlerScope, call: () => T): T {
-  running++;
   return new AsyncResource('ebbmark.handler').runInAsyncScope(() => scopes.run(scope, call));
-}
-
-export function handlerEnded(): void {
-  if (--running > 0) return;
-  idleTimer ??= setTimeout(() => running === 0 && scopes.disable(), IDLE_MS).unref();
-  idleTimer.refresh();
 }
 
 /** Returns the scope of the calling handler. Null: there is no such handler, or it has returned or is hung. */

@@ -28,9 +28,7 @@ import { pollUntil } from './long-poll-pool.ts';
 import { type WithUnits, withoutUnits } from './with-units.ts';
 
 export type ClientOperation =
-  | Exclude<HttpOperation, NamesWith<{ route: 'custom' } | { tag: 'leases' }>>
-  | 'taskByMessageId'
-  | 'drained';
+  Exclude<HttpOperation, NamesWith<{ route: 'custom' } | { tag: 'leases' }>> | 'taskByMessageId' | 'drained';
 
 export const CLIENT_OPERATIONS = [
   ...HTTP_OPERATIONS.filter((name) => {

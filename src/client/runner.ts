@@ -5,7 +5,7 @@ import { processing } from '../telemetry/spans.ts';
 import { AttemptEndedError, HandlerHungError } from './attempt-errors.ts';
 import { ABORT_GRACE_MS, type Delivery, type DeliveryHost } from './delivery.ts';
 import { isAboutContent, UnrecoverableError } from './errors.ts';
-import { type HandlerScope, handlerEnded, inHandlerScope } from './handler-scope.ts';
+import { type HandlerScope, inHandlerScope } from './handler-scope.ts';
 import { isError } from './nack.ts';
 
 /** The result or the error of a handler for one task. */
@@ -136,7 +136,6 @@ export class Runner {
     // Runs the handler in its task's span only if there is one task, because a batch has no single parent span.
     const outcomes = await this.#untilHung(tasks, tasks.length === 1 ? () => spans[0]!.run(call) : call);
     this.#running.delete(tasks);
-    handlerEnded();
     for (const [index, task] of tasks.entries()) {
       task.finish();
       settle(index, outcomes[index]!);

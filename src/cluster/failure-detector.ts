@@ -123,8 +123,7 @@ export class FailureDetector {
         return true;
       }
       if (revision === null) return false;
-      const state = this.#states.get(name) ?? newState();
-      this.#states.set(name, state);
+      const state = this.#states.getOrInsertComputed(name, () => newState());
       if (state.revision !== revision) {
         const isUnreachable = this.#links.isUnreachable(name);
         hasRecovered ||= (state.isUnreachable || state.suspectedBy.size > 0) && !isUnreachable;

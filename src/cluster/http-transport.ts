@@ -72,7 +72,7 @@ export class HttpTransport implements PeerTransport {
           method: 'POST',
           headers,
           body,
-          signal,
+          signal: signal ?? null,
         });
         return { status: response.statusCode, body: await response.body.bytes() };
       };
@@ -176,12 +176,12 @@ const TLS_FAULT = /^(?:ERR_TLS_|ERR_SSL_|CERT_|UNABLE_TO_|SELF_SIGNED_|DEPTH_ZER
 /** Makes a connector that uses the current certificates, also after their renewal. */
 function connectorOf(source: TlsSource): buildConnector.connector {
   let known: TlsCredentials | null = null;
-  let connector = buildConnector({});
+  let connector = buildConnector({ allowH2: false });
   return (options, callback) => {
     const tls = currentTls(source);
     if (tls !== known) {
       known = tls;
-      connector = buildConnector({ ...tls, minVersion: 'TLSv1.2' });
+      connector = buildConnector({ ...tls, minVersion: 'TLSv1.2', allowH2: false });
     }
     connector(options, callback);
   };

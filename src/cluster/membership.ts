@@ -82,7 +82,7 @@ export class Membership {
    */
   async start(open: () => Promise<Keyspace>, reachMs: number | undefined): Promise<void> {
     const deadline = this.env.monotonic() + (reachMs ?? 0);
-    for (let isLate = false; !isLate; ) {
+    for (let isLate = false; !isLate;) {
       try {
         await this.#openAndJoin(open);
         await this.#untilComplete(START_MS);

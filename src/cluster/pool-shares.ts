@@ -30,8 +30,7 @@ export class PoolShares {
    * @throws the signal's reason; any error of the call
    */
   async run<T>({ id, share }: KeyShare, signal: AbortSignal, call: () => Promise<T>): Promise<T> {
-    const usage = this.#usages.get(id) ?? { share, connections: 0, waiting: new Set() };
-    this.#usages.set(id, usage);
+    const usage = this.#usages.getOrInsertComputed(id, () => ({ share, connections: 0, waiting: new Set() }));
     if (!this.#tryTake(usage)) await wait(usage, signal);
     try {
       return await call();

@@ -7,7 +7,6 @@
 import { Keyring } from '../api/keys.ts';
 import { Measures } from '../api/measures.ts';
 import type { ForwardingKey, Queue, QueueStatus, ServerInfo } from '../api/queue.ts';
-import { groupBy } from '../core/group-by.ts';
 import { shardOf } from '../core/message-keys.ts';
 import type { PeerAnswers } from '../core/wire.ts';
 import { Counters } from '../engine/counters.ts';
@@ -80,7 +79,7 @@ export class ClusterQueue extends RoutedQueue implements Queue {
   readonly rescue = (suspects: readonly Suspect[]) => {
     const { members, store } = this.#self.joined;
     const owned = suspects.filter(({ topic }) => this.hasOwner(topic));
-    const byOwner = groupBy(owned, ({ topic }) => members.ownerOf(shardOf(topic, store.shards))?.name);
+    const byOwner = Map.groupBy(owned, ({ topic }) => members.ownerOf(shardOf(topic, store.shards))?.name);
     return Promise.all([...byOwner.values()].map((some) => this.#router.of(some[0]!.topic, 'rescue', [some])));
   };
 

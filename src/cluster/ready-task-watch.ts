@@ -183,8 +183,7 @@ export class Selection {
   }
 
   watchAt(peer: WatchedPeer): Watch {
-    const watch = this.#watches.get(peer.name) ?? new Watch(this.#env, this, peer);
-    this.#watches.set(peer.name, watch);
+    const watch = this.#watches.getOrInsertComputed(peer.name, () => new Watch(this.#env, this, peer));
     // Replaces the stored peer, because it may have announced its address since the last call.
     watch.peer = peer;
     return watch;
@@ -216,8 +215,7 @@ export class Selections {
       ...(apiKey && { key: apiKey }),
     };
     const key = JSON.stringify(filter);
-    const selection = this.#all.get(key) ?? new Selection(this.#env, key, filter);
-    this.#all.set(key, selection);
+    const selection = this.#all.getOrInsertComputed(key, () => new Selection(this.#env, key, filter));
     this.#idle.delete(selection);
     selection.calls++;
     return selection;

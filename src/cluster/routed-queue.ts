@@ -21,7 +21,6 @@ import { RELEASE_FAILED, type ReleaseContext, releaseUndelivered } from '../api/
 import { traceLease } from '../api/traced-calls.ts';
 import { WAIT_MS } from '../core/bounds.ts';
 import { QueueError } from '../core/errors.ts';
-import { groupBy } from '../core/group-by.ts';
 import { parseLeaseToken } from '../core/lease-token.ts';
 import { shardOf } from '../core/message-keys.ts';
 import { isPrefix } from '../core/names.ts';
@@ -186,8 +185,7 @@ export class RoutedQueue extends QueueBase implements TaskFlow {
     for (const [kind, items] of Object.entries(request)) {
       for (const item of items ?? []) {
         const owner = ownerOf(item.leaseId);
-        const part = parts.get(owner) ?? {};
-        parts.set(owner, part);
+        const part = parts.getOrInsertComputed(owner, () => ({}));
         part[kind] ??= [];
         part[kind].push(item);
       }
@@ -205,7 +203,7 @@ export class RoutedQueue extends QueueBase implements TaskFlow {
     });
     return byKind((kind) => {
       const items = answers.flatMap((answer) => answer[kind]);
-      const found = groupBy(items, ({ leaseId }) => leaseId);
+      const found = Map.groupBy(items, ({ leaseId }) => leaseId);
       return (request[kind] ?? []).map(
         ({ leaseId }) => found.get(String(leaseId))?.shift() ?? refused(String(leaseId), 'store-unavailable'),
       );

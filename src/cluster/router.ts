@@ -10,7 +10,6 @@ import type { ForwardingKey, LeasedTask, LeaseRequest } from '../api/queue.ts';
 import { allFinished } from '../core/all-finished.ts';
 import { BULK_MS, WAIT_MS } from '../core/bounds.ts';
 import { QueueError } from '../core/errors.ts';
-import { groupBy } from '../core/group-by.ts';
 import { KNOBS } from '../core/knobs.ts';
 import { shardOf } from '../core/message-keys.ts';
 import { isDamageError } from '../engine/state/state.ts';
@@ -138,7 +137,7 @@ export class Router {
       for (const shard of done ?? []) left.delete(shard);
     };
     await this.untilOwned(method, next(answers, false) ?? [], async ({ members }) => {
-      const parts = [...groupBy(left, (shard) => members.ownerOf(shard))];
+      const parts = [...Map.groupBy(left, (shard) => members.ownerOf(shard))];
       if (order === 'parallel') await allFinished(parts.map(ask));
       else for (const part of parts) await ask(part);
       if (left.size > 0) throw new QueueError('not-owner');
@@ -192,7 +191,7 @@ export class Router {
     const fail = (error: unknown) =>
       Promise.reject(mayHaveWritten && error instanceof QueueError ? partlyDone(error) : error);
     const isLong = PEER_METHODS[method].bulk || PEER_METHODS[method].waits !== undefined;
-    for (let outage: { readonly since: number; readonly ownerChanges: number } | null = null; ; ) {
+    for (let outage: { readonly since: number; readonly ownerChanges: number } | null = null; ;) {
       const [startedAt, { ownerChanges }] = [env.monotonic(), this.#self];
       try {
         const answer = attempt(this.#self.joined, mayHaveWritten);

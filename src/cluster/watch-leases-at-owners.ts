@@ -2,7 +2,6 @@
 
 import type { FullArgs, Output } from '../api/operations/index.ts';
 import { checkLeaseIds } from '../api/validate.ts';
-import { groupBy } from '../core/group-by.ts';
 import { parseLeaseToken } from '../core/lease-token.ts';
 import { shardOf } from '../core/message-keys.ts';
 import type { Session } from './membership.ts';
@@ -19,7 +18,7 @@ export async function watchLeasesAtOwners(
 ): Promise<Output<'watchLeases'>> {
   const topicOf = (leaseId: string): string => parseLeaseToken(leaseId)?.place.topic ?? '';
   const ownerOf = (leaseId: string) => members.ownerOf(shardOf(topicOf(leaseId), store.shards))?.name;
-  const byOwner = groupBy(new Set(checkLeaseIds(request.leaseIds)), ownerOf);
+  const byOwner = Map.groupBy(new Set(checkLeaseIds(request.leaseIds)), ownerOf);
   const over = new AbortController();
   const end = (): void => over.abort(UNWANTED);
   if (signal?.aborted) end();

@@ -42,7 +42,7 @@ const READ_AHEAD_LOGS = 16;
 export async function* logItems(route: Route, from: Position): AsyncGenerator<Item> {
   const { source } = route;
   let { after, log: resumed } = from;
-  for (let isEnd = false; !isEnd; ) {
+  for (let isEnd = false; !isEnd;) {
     const logs = [...(await source.scan('checkpoint', after as KeyOf<'checkpoint'> | null, PAGE_ROWS))];
     isEnd = logs.length < PAGE_ROWS;
     while (logs.length > 0) {
@@ -75,7 +75,7 @@ async function* itemsOfLog(
   firstPage: TaskPage | null,
 ): AsyncGenerator<Item> {
   let { largeBytes, largeUntil } = start;
-  for (let page = firstPage ?? (await readTasks(route.source, log, start.next)); ; ) {
+  for (let page = firstPage ?? (await readTasks(route.source, log, start.next)); ;) {
     for (const stored of page.rows) {
       const { task, contents } = await inFormOfTarget(route, stored);
       if (stepBytes(task) > KNOBS.largeRowBytes) {

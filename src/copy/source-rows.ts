@@ -47,7 +47,7 @@ const itemOf = (table: Table, row: object): Item => ({
 
 async function* rowsOf({ source }: Route, table: Scanned, from: object | null): AsyncGenerator<object> {
   const limit = table === 'schedule' ? KNOBS.schedulePageRows : (PAGE_ROWS[table] ?? DEFAULT_PAGE_ROWS);
-  for (let after = from; ; ) {
+  for (let after = from; ;) {
     const page = await source.scan(table, after as KeyOf<Scanned> | null, limit);
     yield* page;
     if (page.length < limit) return;

@@ -6,18 +6,14 @@ const INTEGER = /^-?\d+$/;
 
 export const isInteger = (number: string): boolean => INTEGER.test(number);
 
-/** Finds the numbers in valid JSON text, each with its index. */
-export function* numbersIn(json: string): Generator<{ readonly number: string; readonly at: number }> {
-  const token = /"|-?\d[\d.eE+-]*/g;
-  for (let match = token.exec(json); match !== null; match = token.exec(json)) {
-    if (match[0] !== '"') yield { number: match[0], at: match.index };
-    else token.lastIndex = endOfString(json, token.lastIndex) + 1;
-  }
-}
-
 /** Returns the first number in valid JSON that fails `isExact`, or null. Skips JSON that `MAY_ROUND` does not match. */
 export function findInexactNumber(json: string, isExact: (number: string) => boolean): string | null {
-  if (MAY_ROUND.test(json)) for (const { number } of numbersIn(json)) if (!isExact(number)) return number;
+  if (!MAY_ROUND.test(json)) return null;
+  const token = /"|-?\d[\d.eE+-]*/g;
+  for (let match = token.exec(json); match !== null; match = token.exec(json)) {
+    if (match[0] === '"') token.lastIndex = endOfString(json, token.lastIndex) + 1;
+    else if (!isExact(match[0])) return match[0];
+  }
   return null;
 }
 

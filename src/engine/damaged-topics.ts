@@ -2,7 +2,6 @@
  * A read fails if one of its rows is damaged, such as a task whose large payload is gone. This file finds the topics
  * with such rows. Lease calls and services quarantine those topics, to avoid failing at the same row for ever.
  */
-import { groupBy } from '../core/group-by.ts';
 import { StoreDamagedError } from '../storage/store.ts';
 import { damageError, type State } from './state/state.ts';
 
@@ -34,7 +33,7 @@ export async function locateDamage<K extends { readonly topic: string }, R>(
   } catch (cause) {
     if (!(cause instanceof StoreDamagedError)) throw cause;
     const faults = new Map<string, string>();
-    for (const [topic, own] of groupBy(keys, ({ topic }) => topic)) {
+    for (const [topic, own] of Map.groupBy(keys, ({ topic }) => topic)) {
       await read(own).catch((error: unknown) => error instanceof StoreDamagedError && faults.set(topic, error.message));
     }
     throw new TopicsDamagedError(faults, cause);

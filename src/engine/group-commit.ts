@@ -10,7 +10,6 @@ import { QueueError } from '../core/errors.ts';
 import { KNOBS } from '../core/knobs.ts';
 import { FencedError, type Store, StoreUnavailableError } from '../storage/store.ts';
 import type { Commit, State } from './state/state.ts';
-import { type Deferred, deferred } from './util/deferred.ts';
 
 /** How long callers wait for a commit before they get `outcome-unknown`. The store may still apply the commit later. */
 const CALLER_TIMEOUT_MS = 20_000;
@@ -35,7 +34,7 @@ interface SentCommit {
   readonly bytes: number;
   /** When the commit was sent, in monotonic time. */
   readonly sentAt: number;
-  readonly durable: Deferred<void>;
+  readonly durable: PromiseWithResolvers<void>;
   /** Whether the store has refused the commit. This is set at once; the store's promise rejects a little later. */
   isRefused: boolean;
   /**
@@ -71,7 +70,7 @@ export class GroupCommit {
   readonly #env: CommitEnvironment;
   readonly #on: CommitEvents;
   /** Settles with the commit that is collecting changes. Null: no commit is scheduled. */
-  #next: Deferred<void> | null = null;
+  #next: PromiseWithResolvers<void> | null = null;
   #nextBytes = 0;
   /** True during `beforeSend`, whose decisions must join the commit that is being sent. */
   #isSending = false;
@@ -156,7 +155,7 @@ export class GroupCommit {
    */
   join(bytes = 0): Promise<void> {
     if (this.#next === null) {
-      this.#next = deferred();
+      this.#next = Promise.withResolvers();
       this.#next.promise.catch(() => {});
       this.#env.soon(() => this.#send());
     }

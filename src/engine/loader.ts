@@ -279,7 +279,7 @@ export class Loader {
       );
     const maxBytes = store.shards > 1 ? Math.min(KNOBS.stepBytes, KNOBS.transferBytes) : KNOBS.stepBytes;
     const loadOfTopics = (some: readonly never[]) => locateDamage(some, load);
-    for (let from = 0; from < keys.length && (from === 0 || loaded.bytes < loaded.maxBytes); ) {
+    for (let from = 0; from < keys.length && (from === 0 || loaded.bytes < loaded.maxBytes);) {
       const step = withinBytes(keys.slice(from), (key) => this.#largeBytesOfKey(table, key), maxBytes);
       from += step.length;
       await ('topic' in step[0]! ? loadIsolated(step, ({ topic }) => topic, loadOfTopics) : load(step));
@@ -497,7 +497,7 @@ export class Loader {
   async #visitRows(log: CheckpointRow, visit: (row: TaskRow) => void): Promise<void> {
     const rest = log.scanCursor - log.completionCursor > KNOBS.fewOpenTasks ? this.#context.yieldToEventLoop : null;
     for (const page of openPagesOf(log)) {
-      for (let id = page.from; id < page.to; ) {
+      for (let id = page.from; id < page.to;) {
         // Add no `await` between this loop and the read. It would let many loads read SQLite in one event loop turn.
         for (let turn = rest?.(); turn; turn = rest?.()) await turn;
         const { rows, to } = await this.readTasks(log, id, page.to - id, this.budget.topics);

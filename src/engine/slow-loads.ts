@@ -7,7 +7,6 @@ import type { Environment } from '../api/environment.ts';
 import { KNOBS } from '../core/knobs.ts';
 import { StoreDamagedError } from '../storage/store.ts';
 import { TopicsLoadingError, TopicsUnavailableError } from './unavailable-topics.ts';
-import { deferred } from './util/deferred.ts';
 
 interface SlowLoad {
   readonly done: Promise<boolean>;
@@ -42,7 +41,7 @@ export class SlowLoads {
 
   /** Registers the running load of a topic. @param load resolves to false if it has discarded its rows */
   start(topic: string, load: Promise<boolean>): void {
-    const overdue = deferred<void>();
+    const overdue = Promise.withResolvers<void>();
     const slowLoad = { done: load, overdue: overdue.promise, hasEnded: false };
     let isOverdue = false;
     const cancelTimer = this.#context.timer(KNOBS.slowLoadMs, () => {

@@ -2,7 +2,6 @@
  * On a large Cassandra ring, a few partitions can lack a quorum while all others work. A read for many topics then
  * fails as a whole. This file finds the topics that are affected, so that leases and timers can go on without them.
  */
-import { groupBy } from '../core/group-by.ts';
 import { type Change, PartitionUnavailableError, type Store } from '../storage/store.ts';
 import type { TaskRow } from '../storage/tables.ts';
 
@@ -51,7 +50,7 @@ export async function loadIsolated<T>(
     await load(items);
   } catch (cause) {
     if (!(cause instanceof PartitionUnavailableError)) throw cause;
-    const groups = groupBy(items, topicOf);
+    const groups = Map.groupBy(items, topicOf);
     const failed = new Set(groups.keys());
     const loadAlone = async ([topic, own]: [string, readonly T[]]): Promise<void> => {
       try {

@@ -20,7 +20,6 @@ import type { Table } from '../storage/tables.ts';
 import { addsData, decisionBytes, newContentBytes } from './commit-size.ts';
 import { CacheMiss } from './state/cache-miss.ts';
 import type { State } from './state/state.ts';
-import { deferred } from './util/deferred.ts';
 import { KeyedMutex } from './util/keyed-mutex.ts';
 
 const TURN_MS = 10;
@@ -93,7 +92,7 @@ export class WriteThrottle {
   admit(write: Write, isLongWork: boolean): Promise<() => void> {
     const { env } = this.#engine;
     const deadline = env.monotonic() + (isLongWork ? Number.POSITIVE_INFINITY : LONGEST_WAIT_MS);
-    const admitted = deferred<() => void>();
+    const admitted = Promise.withResolvers<() => void>();
     const sizeClass = this.#sizeClasses[Math.clz32(write.bytes)]!;
     let bytesLeft = write.bytes;
     const takeTurn = async (): Promise<void> => {

@@ -29,8 +29,6 @@ function memoize<Route extends { schema?: unknown; httpPart?: string }, Compiled
   const cache = new Map<string, Compiled>();
   return (route) => {
     const key = JSON.stringify([route.httpPart, route.schema]);
-    const compiled = cache.get(key) ?? compile(route);
-    cache.set(key, compiled);
-    return compiled;
+    return cache.getOrInsertComputed(key, () => compile(route));
   };
 }

@@ -3,7 +3,6 @@ import { createHash } from 'node:crypto';
 import swagger from '@fastify/swagger';
 import swaggerUi from '@fastify/swagger-ui';
 import { ERROR_CODES, type ErrorCode } from '../core/errors.ts';
-import { groupBy } from '../core/group-by.ts';
 import { LOGO } from '../core/logo.ts';
 import type { App } from './app.ts';
 import type { Access } from './auth/access.ts';
@@ -147,7 +146,7 @@ function described(responses: unknown, summary: string): object {
 
 function problemResponses(codes: ReadonlySet<ErrorCode>): Record<number, object> {
   const responses: Record<number, object> = {};
-  for (const [status, ofStatus] of groupBy(codes, (code) => STATUS_OF[code])) {
+  for (const [status, ofStatus] of Map.groupBy(codes, (code) => STATUS_OF[code])) {
     responses[status] = {
       description: ofStatus.map((code) => `\`${code}\`: ${ERROR_CODES[code]}`).join('\n'),
       content: { [PROBLEM_TYPE]: { schema: { $ref: 'Problem#' } } },

@@ -129,7 +129,7 @@ export class Committer<R, T> {
   async #commit(group: readonly Waiting<R>[], attempts: number): Promise<void> {
     await this.#yield();
     let left = group;
-    for (let failures = 0; left.length > 0; ) {
+    for (let failures = 0; left.length > 0;) {
       const attempt = { hasWritten: false, error: null as unknown };
       let passed: ReadonlySet<string> | null = null;
       try {

@@ -30,7 +30,7 @@ export class Intake {
   /** Receives messages until the signal aborts. Resolves after it has passed all their inputs to the worker. */
   async run(stopping: AbortSignal): Promise<void> {
     const { environment, log, name, prefetch, heldBytes } = this.#context;
-    for (let failures = 0; !stopping.aborted; ) {
+    for (let failures = 0; !stopping.aborted;) {
       // Receives only when a quarter of `prefetch` is free, because a few large calls are cheaper than many small ones.
       const busy = this.#worker.busy + this.#slow.size;
       const room = Math.min(prefetch - busy, MAX_DELIVERIES_FACTOR * prefetch - this.deliveries.size);

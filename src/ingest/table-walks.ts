@@ -41,7 +41,7 @@ export async function* unfinished<R, T>(
   // Lists the state `reading` first. A redrive moves each listed input to `reading`, so a later scan of that state
   // would list the input again.
   for (const state of ['reading', 'waiting', 'dead'] as const) {
-    for (let after: string | undefined, limit = FIRST_PAGE, isMore = true; isMore; ) {
+    for (let after: string | undefined, limit = FIRST_PAGE, isMore = true; isMore;) {
       const page = await sink.list(name, { state, after, limit });
       after = page.at(-1)?.id;
       isMore = page.length === limit;

@@ -17,7 +17,6 @@ import type { Connection } from '../client/connection.ts';
 import { isProxyRefusal } from '../client/errors.ts';
 import { ENQUEUE_TASKS } from '../core/bounds.ts';
 import { QueueError, textOfError } from '../core/errors.ts';
-import { groupBy } from '../core/group-by.ts';
 import { halvesOf } from '../core/halves.ts';
 import type { OutboxDatabase, Waiting } from './database.ts';
 import { readTask } from './task.ts';
@@ -148,7 +147,7 @@ export class Relay {
 
   async #relay(rows: readonly Waiting[]): Promise<void> {
     const startedAt = performance.now();
-    const queue = [...groupBy(rows, ({ topic }) => topic).values()];
+    const queue = [...Map.groupBy(rows, ({ topic }) => topic).values()];
     const relayTopics = async (): Promise<void> => {
       for (let next = queue.pop(); next !== undefined; next = queue.pop()) await this.#relayTopic(next);
     };

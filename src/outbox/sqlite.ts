@@ -114,10 +114,7 @@ class SqliteOutbox<D extends SqliteDatabase> implements OutboxDatabase<D, void> 
   }
 
   #sql(text: string, database: SqliteDatabase = this.#database): SqliteStatement {
-    const statements = this.#statements.get(database) ?? new Map<string, SqliteStatement>();
-    this.#statements.set(database, statements);
-    const statement = statements.get(text) ?? database.prepare(text);
-    statements.set(text, statement);
-    return statement;
+    const statements = this.#statements.getOrInsertComputed(database, () => new Map<string, SqliteStatement>());
+    return statements.getOrInsertComputed(text, () => database.prepare(text));
   }
 }

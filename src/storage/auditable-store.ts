@@ -30,7 +30,7 @@ export async function* scanPages<T extends Scanned>(
   store: AuditableStore,
   table: T,
 ): AsyncGenerator<readonly Rows[T][]> {
-  for (let after: Rows[T] | null = null; ; ) {
+  for (let after: Rows[T] | null = null; ;) {
     const page: readonly Rows[T][] = await store.scan(table, after as KeyOf<T> | null, KNOBS.auditPageRows);
     yield page;
     if (page.length < KNOBS.auditPageRows) return;
@@ -49,12 +49,12 @@ const LAST = Number.MAX_SAFE_INTEGER;
 export async function* logsInOrder(
   next: <T extends 'task' | 'delayed'>(table: T, after: KeyOf<T> | null) => Promise<Rows[T] | undefined>,
 ): AsyncGenerator<KeyOf<'checkpoint'>> {
-  for (let task = await next('task', null); task !== undefined; ) {
+  for (let task = await next('task', null); task !== undefined;) {
     const { topic, tier } = task;
     yield { topic, tier };
     task = await next('task', { topic, tier, id: LAST });
   }
-  for (let task = await next('delayed', null); task !== undefined; ) {
+  for (let task = await next('delayed', null); task !== undefined;) {
     const { topic } = task;
     yield { topic, tier: DELAYED_TIER };
     task = await next('delayed', { topic, dueAt: LAST, uid: '' });

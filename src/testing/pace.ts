@@ -1,6 +1,5 @@
 import * as timers from 'node:timers';
 import { whenOver } from '../api/environment.ts';
-import { deferred } from '../engine/util/deferred.ts';
 import type { VirtualClock } from './virtual-clock.ts';
 
 // Captured at load, so that a test's fake timers do not affect this file.
@@ -48,7 +47,7 @@ export class Pace {
    * makes the first call of `hasTask`, and `Pace.settle` makes the later calls.
    */
   async sleep(hasTask: () => Promise<boolean>, signal: AbortSignal | undefined): Promise<void> {
-    const { promise, resolve: wake } = deferred<void>();
+    const { promise, resolve: wake } = Promise.withResolvers<void>();
     this.#sleepers.set(wake, hasTask);
     const removeListener = whenOver(this.clock.environment, null, signal, () => wake());
     if (!(await hasTask())) await promise;

@@ -54,7 +54,7 @@ test('a peer accepts every operation of a queue, and no other method', () => {
 /** Makes all nested fields and parameters required. Otherwise a type that lacks an optional one is still assignable. */
 const FULL = `type Full<T> = TaskPayload extends T ? T
   : T extends AbortSignal ? T
-  : T extends (...args: infer A) => Promise<infer R> ? [Full<A>, Full<R>]
+  : T extends (...args: infer A) => Promise<infer R> ? [{ [K in keyof A]-?: Full<Exclude<A[K], undefined>> }, Full<R>]
   : { [K in keyof T]-?: Full<T[K]> };`;
 
 test('the published declarations document methods and fields, and equal the inferred types', () => {

@@ -2,7 +2,6 @@
 import { expect, test, vi } from 'vitest';
 import { KNOBS } from '../../src/core/knobs.ts';
 import { messageIdKey } from '../../src/core/message-keys.ts';
-import { deferred } from '../../src/engine/util/deferred.ts';
 import { ReadScheduler } from '../../src/storage/cassandra/read-scheduler.ts';
 import { StoreUnavailableError } from '../../src/storage/store.ts';
 import { manualEnvironment } from '../support/manual-environment.ts';
@@ -14,7 +13,7 @@ test.each([
 ])('the reads below %s are limited, and take turns with those below %s', async (evil, good) => {
   const { keyspace, store } = await memoryKeyspace();
   const { read } = keyspace.database;
-  const { promise: answers, resolve: answer } = deferred<void>();
+  const { promise: answers, resolve: answer } = Promise.withResolvers<void>();
   const sent: string[] = [];
   keyspace.database.read = (query) => {
     sent.push(String(query.key.topic));
@@ -36,7 +35,7 @@ test.each([
 test('reads that have waited behind an outage fail, and later ones run', async () => {
   let now = 0;
   const scheduler = new ReadScheduler({ ...manualEnvironment(), monotonic: () => now });
-  const { promise: silence, reject: timeOut } = deferred<void>();
+  const { promise: silence, reject: timeOut } = Promise.withResolvers<void>();
   const reads = Array.from({ length: 2 * KNOBS.concurrentReads }, () => scheduler.run('t', () => silence));
   now = 18_000;
   timeOut(new Error('no answer'));
@@ -48,7 +47,7 @@ test('reads that have waited behind an outage fail, and later ones run', async (
 test('long reads are limited by their rows, until they fall silent, and short ones pass them', async () => {
   const env = manualEnvironment();
   const scheduler = new ReadScheduler(env);
-  const { promise: answers, resolve: answer } = deferred<void>();
+  const { promise: answers, resolve: answer } = Promise.withResolvers<void>();
   const read = vi.fn(() => answers);
   const reads = Array.from({ length: 200 }, () => scheduler.run('t', read, 200));
   expect(read).toHaveBeenCalledTimes(KNOBS.concurrentRows / 200);

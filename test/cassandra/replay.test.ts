@@ -1,7 +1,6 @@
 /** The replay of a large journal takes bounded memory (Q10). Otherwise each server that tries a failover would crash. */
 import { expect, test, vi } from 'vitest';
 import { shardOf } from '../../src/core/message-keys.ts';
-import { deferred } from '../../src/engine/util/deferred.ts';
 import { Journal } from '../../src/storage/cassandra/journal.ts';
 import { difference, toRecord } from '../../src/storage/cassandra/record.ts';
 import { TableWriter, WRITE_BYTES } from '../../src/storage/cassandra/table-writer.ts';
@@ -32,7 +31,7 @@ async function afterCrash() {
 
 test('a replay that waits for the tables holds few records and few writes', async () => {
   const { database, store, take } = await afterCrash();
-  const [{ write }, recovery] = [database, deferred<void>()];
+  const [{ write }, recovery] = [database, Promise.withResolvers<void>()];
   database.write = (mutations) => recovery.promise.then(() => write(mutations));
   const [reads, writes] = [vi.spyOn(database, 'read'), vi.spyOn(TableWriter.prototype, 'write')];
   expect([await take(1), await take(1)]).toEqual([[], []]);

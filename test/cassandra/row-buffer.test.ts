@@ -1,6 +1,5 @@
 import { expect, test } from 'vitest';
 import { KNOBS } from '../../src/core/knobs.ts';
-import { deferred } from '../../src/engine/util/deferred.ts';
 import type { Write } from '../../src/storage/cassandra/record.ts';
 import { RowBuffer } from '../../src/storage/cassandra/row-buffer.ts';
 import type { Change } from '../../src/storage/store.ts';
@@ -99,7 +98,7 @@ test('a row stays for a read that began before its last write, also when an earl
 
 test('a slow read keeps no row of another topic or table (Q10)', async () => {
   const buffer = new RowBuffer(() => 0, 1);
-  const slow = deferred<void>();
+  const slow = Promise.withResolvers<void>();
   const reads = [
     buffer.during('task', [{ topic: 'slow' }], () => slow.promise),
     buffer.during('schedule', null, () => slow.promise),
@@ -154,7 +153,7 @@ test('a written row leaves the buffer while its partition is being written again
     buffer.confirm(buffer.draft([commit], index, -1), index, index);
     return buffer.write(buffer.partition('delayed', rows[index]!)!, () => written);
   };
-  const [read, secondWrite] = [deferred<void>(), deferred<void>()];
+  const [read, secondWrite] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
   const reading = buffer.during('delayed', rows, () => read.promise);
   await commitAndWrite(0, Promise.resolve());
   const writing = commitAndWrite(1, secondWrite.promise);
@@ -172,7 +171,7 @@ test('a row that comes and goes behind a failing write keeps no payload, and lea
   const commit = (record: number, changes: readonly Change[]): void =>
     buffer.confirm(buffer.draft([buffer.send(changes, [])], record, record - 3), record, record);
   commit(0, [put('delayed', null, stuck)]);
-  void buffer.write(buffer.partition('delayed', stuck)!, () => deferred<void>().promise);
+  void buffer.write(buffer.partition('delayed', stuck)!, () => Promise.withResolvers<void>().promise);
   commit(1, [put('delayed', null, passing)]);
   commit(2, [{ table: 'delayed', before: passing, after: null }]);
   expect(buffer.entry('delayed', passing)!.key).not.toHaveProperty('payload');
@@ -185,7 +184,7 @@ test('reads of tasks and the readiness check wait while the tables take no write
   const { keyspace, store } = await memoryKeyspace();
   const { database } = keyspace;
   const { write } = database;
-  const recovery = deferred<void>();
+  const recovery = Promise.withResolvers<void>();
   database.write = (...args) => recovery.promise.then(() => write(...args));
   const payload = new Uint8Array(1024 * 1024);
   const rows = Array.from({ length: 100 }, (_, id) => ({ ...task('t', id), payload }));

@@ -2,7 +2,6 @@
 import { setImmediate } from 'node:timers/promises';
 import { expect, test, vi } from 'vitest';
 import { KNOBS } from '../../src/core/knobs.ts';
-import { deferred } from '../../src/engine/util/deferred.ts';
 import { entryWrites } from '../../src/storage/cassandra/index-tables.ts';
 import { Journal } from '../../src/storage/cassandra/journal.ts';
 import { TableWriter } from '../../src/storage/cassandra/table-writer.ts';
@@ -14,7 +13,7 @@ import { memoryKeyspace } from './memory-keyspace.ts';
 test('the retries of many topics do not pile up requests at a silent index', async () => {
   const { keyspace } = await memoryKeyspace();
   const writer = new TableWriter(keyspace, await Journal.open(keyspace, Date.now));
-  const answer = deferred<void>();
+  const answer = Promise.withResolvers<void>();
   const write = vi.spyOn(keyspace.database, 'write').mockReturnValue(answer.promise);
   const retries: Promise<number>[] = [];
   for (let index = 0; index < 3 * KNOBS.concurrentBatches; index++) {
@@ -30,7 +29,7 @@ test('the retries of many topics do not pile up requests at a silent index', asy
 
 test('timers in a thousand different hours leave room for commits on the connection', async () => {
   const { database, indexes } = (await memoryKeyspace()).keyspace;
-  const answer = deferred<void>();
+  const answer = Promise.withResolvers<void>();
   const write = vi.spyOn(database, 'write').mockReturnValue(answer.promise);
   const logs = Array.from({ length: 1_000 }, (_, at) => ({ ...log(`t${at}`, 5), timerAt: at * KNOBS.timerPeriodMs }));
   const writing = Promise.all(logs.flatMap((row) => entryWrites(null, row, 1)).map((entry) => indexes.write(entry)));

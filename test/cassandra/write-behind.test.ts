@@ -1,5 +1,4 @@
 import { expect, test } from 'vitest';
-import { deferred } from '../../src/engine/util/deferred.ts';
 import { FencedError } from '../../src/storage/store.ts';
 import { setKnobs } from '../simulation/world/knobs.ts';
 import { delayed, insertAll } from '../storage/rows.ts';
@@ -16,7 +15,7 @@ test('reads that wait for the tables fail when the server is fenced, not after t
 
 test.each([{ backlogPartitions: 1 }, { unwrittenBytes: 900 }])('the store is behind beyond %o', async (limit) => {
   setKnobs({ ...limit, writeBehindMs: 4 });
-  const [{ keyspace, store }, writable] = [await memoryKeyspace(), deferred<void>()];
+  const [{ keyspace, store }, writable] = [await memoryKeyspace(), Promise.withResolvers<void>()];
   const write = keyspace.database.write.bind(keyspace.database);
   keyspace.database.write = (mutations) => writable.promise.then(() => write(mutations));
   await insertAll(store, 'delayed', [delayed('a'), delayed('b')]);

@@ -14,7 +14,6 @@ import {
   type Task,
   UnrecoverableError,
 } from '../../src/client/index.ts';
-import { deferred } from '../../src/engine/util/deferred.ts';
 import type { Queue } from '../../src/index.ts';
 import { eventually, serverForTest } from '../http/support/server.ts';
 import { tasksOf } from '../support/queue.ts';
@@ -42,7 +41,7 @@ onBoth('the signal says why the attempt has ended', (it) => {
     await queue.configure('topic', { maxRunMs: 300 });
     const endings = topics.map(async (topic) => {
       const { id } = await queue.enqueue(topic, { payload: 1, ...(topic === 'task' && { maxRunMs: 300 }) });
-      const reason = deferred<unknown>();
+      const reason = Promise.withResolvers<unknown>();
       const options = { leaseMs, worker: topic, ...(topic === 'subscriber' && { maxRunMs: 50 }) };
       void client.subscriber(topic, options).run(async (task) => {
         await ends[topic]?.(task);
@@ -89,7 +88,7 @@ it('a time-out beyond the range of a timer does not fire at once', async ({ clie
 it('a hung handler is reported, loses its slot, and makes the worker unhealthy', async ({ client, queue, told }) => {
   const { id } = await queue.enqueue('t', { payload: 'hang', maxAttempts: 1, maxRunMs: 200 });
   const next = await queue.enqueue('t', { payload: 'next' });
-  const stuck = deferred<void>();
+  const stuck = Promise.withResolvers<void>();
   void client.subscriber('t').run(({ payload }) => (payload === 'hang' ? stuck.promise : null));
   expect(client.health()).toEqual({ healthy: true, running: 0, hung: 0 });
   await untilState(queue, 't', next.id!, 'done');
@@ -103,7 +102,7 @@ it('a hung handler is reported, loses its slot, and makes the worker unhealthy',
 });
 
 it('a handler is not hung while it waits for a publish that it began in time', async ({ client, queue, told }) => {
-  const [outage, stuck] = [deferred<void>(), deferred<void>()];
+  const [outage, stuck] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
   const enqueueMany: Queue['enqueueMany'] = (...args) => outage.promise.then(() => queue.enqueueMany(...args));
   const cutOff = new Client({ lease: queue.lease, settle: queue.settle, task: queue.task, enqueueMany } as Queue);
   onTestFinished(() => cutOff.close());
@@ -198,7 +197,7 @@ it('a suspect that waits for another one delays it only by its head start', asyn
     await queue.endLeases(worker);
     await eventually(async () => (await queue.topic('t')).counts.ready === 2);
   }
-  const bothRun = deferred<void>();
+  const bothRun = Promise.withResolvers<void>();
   const attempts: number[] = [];
   const handler = ({ attempt }: Task): Promise<void> => {
     if (attempts.push(attempt) === 2) bothRun.resolve();

@@ -3,7 +3,6 @@ import { expect, it, onTestFinished, vi } from 'vitest';
 import { Connection } from '../../src/client/connection.ts';
 import { MAX_IDLE_SOCKETS } from '../../src/client/idle-sockets.ts';
 import { type ClientOptions, ConnectionError, type ErrorContext } from '../../src/client/index.ts';
-import { deferred } from '../../src/engine/util/deferred.ts';
 import { eventually, serverForTest } from '../http/support/server.ts';
 import { listen } from '../support/listen.ts';
 import { times } from '../support/times.ts';
@@ -77,8 +76,8 @@ it('subscribers and waits for results go on where the connection was broken', as
   const { proxy, client, publisher } = await startBreakable();
   const handle = await publisher.publish('mail', 1);
   const result = handle.result();
-  const begun = deferred<void>();
-  const go = deferred<void>();
+  const begun = Promise.withResolvers<void>();
+  const go = Promise.withResolvers<void>();
   void client.subscriber('mail').run(async (task) => {
     begun.resolve();
     await go.promise;
@@ -95,7 +94,7 @@ it('subscribers and waits for results go on where the connection was broken', as
 it('a lease that ends while the server cannot be reached is lost by our own clock', async () => {
   const { proxy, client } = await startBreakable({ requestTimeoutMs: 200 });
   await client.publisher().publish('mail', 1);
-  const lost = deferred<unknown>();
+  const lost = Promise.withResolvers<unknown>();
   void client.subscriber('mail', { leaseMs: 600 }).run(async (task) => {
     proxy.hold();
     await new Promise<void>((resolve) => task.signal.addEventListener('abort', () => resolve()));
@@ -156,7 +155,7 @@ it('a call that began before a back-off and fails after it starts no new one', a
     };
     return connection.call(send, { forMs: 60_000, signal });
   };
-  const late = deferred<void>();
+  const late = Promise.withResolvers<void>();
   const stragglers = [failing(late.promise), failing(late.promise)];
   await failing(Promise.resolve());
   late.resolve();
@@ -295,7 +294,7 @@ it('clients that are never closed keep a limited number of connections together'
 });
 
 it('an address may have a path, and a name with a password', async () => {
-  const seen = deferred<http.IncomingMessage>();
+  const seen = Promise.withResolvers<http.IncomingMessage>();
   const url = await startAnswering((request, response) => {
     seen.resolve(request);
     answerEnqueued(response);

@@ -9,7 +9,6 @@ import {
   DrainTimeoutError,
   type Task,
 } from '../../src/client/index.ts';
-import { deferred } from '../../src/engine/util/deferred.ts';
 import { eventually, serverForTest } from '../http/support/server.ts';
 import { tasksOf } from '../support/queue.ts';
 import { times } from '../support/times.ts';
@@ -107,7 +106,7 @@ onBoth('drain', (it) => {
 
   it('releases prefetched tasks without counting an attempt', async ({ client, publisher, queue }) => {
     await Promise.all(times(5, (n) => publisher.publish('mail', n)));
-    const release = deferred<void>();
+    const release = Promise.withResolvers<void>();
     void client.subscriber('mail', { prefetch: 4 }).run(() => release.promise);
     await eventually(async () => (await queue.topic('mail')).counts.leased === 5);
     const drained = client.drain();
@@ -163,8 +162,8 @@ onBoth('drain', (it) => {
   });
 
   it('may be awaited by code that a handler started, once the handler has returned', async ({ client }) => {
-    const drained = deferred<unknown>();
-    const over = deferred<void>();
+    const drained = Promise.withResolvers<unknown>();
+    const over = Promise.withResolvers<void>();
     const run = client.subscriber('mail').run(() => {
       void over.promise.then(async () => drained.resolve(await client.drain().catch((error: unknown) => error)));
     });
@@ -179,7 +178,7 @@ onBoth('drain', (it) => {
 onBoth('a drain does not hang', (it) => {
   it('if a handler awaits it, also through a shared promise, after all other work', async ({ client, queue }) => {
     await queue.enqueue('mail', tasksOf(3));
-    const allRun = deferred<void>();
+    const allRun = Promise.withResolvers<void>();
     const order: unknown[] = [];
     let begun = 0;
     let stopping: Promise<void> | undefined;
@@ -297,8 +296,8 @@ onBoth('close', (it) => {
 
 /** A client whose lease answers are held back until `answer` is opened. */
 async function withHeldLeases() {
-  const asked = deferred<void>();
-  const answer = deferred<void>();
+  const asked = Promise.withResolvers<void>();
+  const answer = Promise.withResolvers<void>();
   const { queue, client } = await startTapped((queue) => ({
     lease: async ({ signal: _signal, ...request } = {}) => {
       const tasks = await queue.lease(request);
@@ -384,7 +383,7 @@ it('a drain without work needs no connection', async () => {
 });
 
 it('close ends back-off at once', async () => {
-  const thirdPause = deferred<void>();
+  const thirdPause = Promise.withResolvers<void>();
   let pauses = 0;
   const client = new Client('http://127.0.0.1:1', { onError: () => ++pauses === 3 && thirdPause.resolve() });
   const refused = client.publisher().publish('mail', 1);
@@ -411,7 +410,7 @@ it('a queue in this process that is stopped ends runs and waits', async ({ clien
 });
 
 it('a publisher that closes rejects only its own publishes, and sends no more of them', async () => {
-  const [sent, answer] = [deferred<void>(), deferred<void>()];
+  const [sent, answer] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
   const { queue, client } = await startTapped((queue) => ({
     enqueueMany: async (tasks, options) => {
       sent.resolve();

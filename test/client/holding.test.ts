@@ -4,7 +4,6 @@ import { setImmediate } from 'node:timers/promises';
 import { expect, it, onTestFinished, vi } from 'vitest';
 import { UnrecoverableError } from '../../src/client/errors.ts';
 import { isExtensionLate, localLeases } from '../../src/core/local-leases.ts';
-import { deferred } from '../../src/engine/util/deferred.ts';
 import { eventually } from '../http/support/server.ts';
 import { tasksOf } from '../support/queue.ts';
 import { started } from '../testing/support/testing.ts';
@@ -25,7 +24,7 @@ it('publishes arrive in their order, also if a call is slow and each has its own
 });
 
 it('a worker stays present until the last task of its iteration is settled', async () => {
-  const present = deferred<AbortSignal>();
+  const present = Promise.withResolvers<AbortSignal>();
   const { queue, client } = await startTapped(() => ({
     presence: (_worker, _ms, signal) => new Promise(() => present.resolve(signal)),
   }));
@@ -41,7 +40,11 @@ it('a worker stays present until the last task of its iteration is settled', asy
 });
 
 it('an idle worker stays present in a drain, while another handler may wait for one of its tasks', async () => {
-  const [present, begun, mayGoOn] = [deferred<AbortSignal>(), deferred<void>(), deferred<void>()];
+  const [present, begun, mayGoOn] = [
+    Promise.withResolvers<AbortSignal>(),
+    Promise.withResolvers<void>(),
+    Promise.withResolvers<void>(),
+  ];
   const { queue, client } = await startTapped(() => ({
     presence: (_worker, _ms, signal) => new Promise(() => present.resolve(signal)),
   }));
@@ -62,7 +65,7 @@ it('an idle worker stays present in a drain, while another handler may wait for 
 });
 
 it('a worker that has become slow releases the tasks that it has leased ahead', async () => {
-  const released = deferred<void>();
+  const released = Promise.withResolvers<void>();
   const { queue, client } = await startTapped((queue) => ({
     settle: (request) => {
       if (request.release?.length) released.resolve();
@@ -126,7 +129,7 @@ it.each([{ maxInFlight: 100 }, { maxRunMs: 60_000 }, { maxAttempts: 1 }])('serve
   const queue = await started({ settings: { limited } });
   const client = clientFor(queue);
   await queue.enqueue('bulk', Array(200).fill({ payload: 1 }));
-  const served = deferred<string>();
+  const served = Promise.withResolvers<string>();
   let count = 0;
   void client.subscriber('*', { prefetch: 50 }).run(async ({ topic }) => {
     if (topic === 'limited') served.resolve(topic);
@@ -166,7 +169,7 @@ it('the standby keeps nothing of a task that is settled after its attempt has en
 });
 
 it('a worker takes no further task while large results wait for a connection', async () => {
-  const sent = deferred<void>();
+  const sent = Promise.withResolvers<void>();
   const { queue, client } = await startTapped((queue) => ({
     settle: (request) => sent.promise.then(() => queue.settle(request)),
   }));

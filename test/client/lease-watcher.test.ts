@@ -4,7 +4,6 @@ import { untilAborted } from '../../src/client/abort.ts';
 import type { Backend } from '../../src/client/backend.ts';
 import { LeaseWatcher } from '../../src/client/lease-watcher.ts';
 import { LEASE_TASKS } from '../../src/core/bounds.ts';
-import { deferred } from '../../src/engine/util/deferred.ts';
 import { times } from '../support/times.ts';
 
 /** Starts a watch of two calls. `purge` answers a call with its first lease. */
@@ -24,7 +23,7 @@ async function startWatch() {
   );
   const calls: { readonly leaseIds: readonly string[]; purge(): Promise<unknown> }[] = [];
   const watchLeases: Backend['watchLeases'] = async ({ leaseIds, signal }) => {
-    const purged = deferred<void>();
+    const purged = Promise.withResolvers<void>();
     const purge = () => {
       purged.resolve();
       return vi.advanceTimersByTimeAsync(0);

@@ -3,7 +3,6 @@ import { sleep } from '../../src/client/abort.ts';
 import { Connection } from '../../src/client/connection.ts';
 import { ConnectionError } from '../../src/client/errors.ts';
 import { LongPollPool, pollUntil } from '../../src/client/long-poll-pool.ts';
-import { deferred } from '../../src/engine/util/deferred.ts';
 import { times } from '../support/times.ts';
 
 const never = new AbortController().signal;
@@ -11,7 +10,7 @@ const never = new AbortController().signal;
 test('long waits while there is room; then one look for each new wait, and short turns in line', async () => {
   const turns = new LongPollPool(8, 20_000);
   const begun: (readonly [number, number])[] = [];
-  const ends = times(12, () => deferred<void>());
+  const ends = times(12, () => Promise.withResolvers<void>());
   const take = (index: number, isFirst: boolean) =>
     turns.take(never, isFirst, (ms) => {
       begun.push([index, ms]);
@@ -50,7 +49,7 @@ test('two connections give each of 150 waits a turn within a second', async () =
 
 test('a wait that is called off leaves the line', async () => {
   const turns = new LongPollPool(4, 20_000);
-  const end = deferred<void>();
+  const end = Promise.withResolvers<void>();
   // Two long ones, and a short one.
   const held = [1, 2, 3].map(() => turns.take(never, false, () => end.promise));
   const gone = new AbortController();

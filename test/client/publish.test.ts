@@ -2,7 +2,6 @@
 import { PassThrough } from 'node:stream';
 import { describe, expect, it, vi } from 'vitest';
 import { Client, QueueError, ResultTimeoutError, TaskFailedError } from '../../src/client/index.ts';
-import { deferred } from '../../src/engine/util/deferred.ts';
 import { times } from '../support/times.ts';
 import { clientFor, onBoth, stands, tapped } from './support/queue.ts';
 
@@ -232,7 +231,7 @@ onBoth('results', (it) => {
   });
 
   it('of many are waited for at once', async ({ client, publisher }) => {
-    const begun = deferred<void>();
+    const begun = Promise.withResolvers<void>();
     void client.subscriber('echo').run(
       async (task) => {
         await begun.promise;

@@ -4,7 +4,6 @@ import { readFileSync } from 'node:fs';
 import type { Worker } from 'node:worker_threads';
 import { expect, test } from 'vitest';
 import { generate, TARGET } from '../../scripts/standby-program.ts';
-import { deferred } from '../../src/engine/util/deferred.ts';
 import { serverForTest } from '../http/support/server.ts';
 import { clientFor } from './support/queue.ts';
 
@@ -21,7 +20,7 @@ test('if the thread fails, each client reports it once and works on, and a later
     return async () => (await client.publisher().publish(topic, 1)).result();
   };
   const nextThread = () => {
-    const { promise, resolve } = deferred<Worker>();
+    const { promise, resolve } = Promise.withResolvers<Worker>();
     process.once('worker', resolve);
     return promise;
   };

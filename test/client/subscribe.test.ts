@@ -2,7 +2,6 @@
 import { describe, expect, vi } from 'vitest';
 import { ConnectionError, QueueError, RetryAfterError, type Task, UnrecoverableError } from '../../src/client/index.ts';
 import { leadMsOf } from '../../src/client/lease-extender.ts';
-import { deferred } from '../../src/engine/util/deferred.ts';
 import type { SettleRequest } from '../../src/index.ts';
 import { eventually } from '../http/support/server.ts';
 import { tasksOf } from '../support/queue.ts';
@@ -62,8 +61,8 @@ onBoth('a handler', (it) => {
   it('that is slow holds up no other, and no more than `concurrency` run', async ({ client, publisher, queue }) => {
     await publisher.publish('work', 'slow', { priority: 9 });
     await Promise.all(times(30, (n) => publisher.publish('work', n)));
-    const release = deferred<void>();
-    const allBusy = deferred<void>();
+    const release = Promise.withResolvers<void>();
+    const allBusy = Promise.withResolvers<void>();
     const done: unknown[] = [];
     let running = 0;
     let most = 0;
@@ -184,7 +183,7 @@ onBoth('a handler', (it) => {
 
   it('may settle its task by itself, once', async ({ client, queue }) => {
     const { id } = await client.publisher().publish('mail', 1);
-    const second = deferred<unknown>();
+    const second = Promise.withResolvers<unknown>();
     void client.subscriber('mail').run(async (task) => {
       await task.success('mine');
       second.resolve(await task.fail('no').catch((error: unknown) => error));
@@ -207,7 +206,7 @@ onBoth('a handler', (it) => {
 
   it('need not await its calls: a rejection never ends the process', async ({ client, queue }) => {
     const { id } = await client.publisher().publish('mail', 1);
-    const over = deferred<void>();
+    const over = Promise.withResolvers<void>();
     void client.subscriber('mail').run(async (task) => {
       await queue.cancel('mail', id);
       void task.saveProgress('nobody waits for this');
@@ -338,9 +337,9 @@ onBoth('a subscriber', (it) => {
 
 it('no extension is sent, and none counts, once a task is being settled', async () => {
   const asked: string[] = [];
-  const extension = deferred<void>();
-  const held = deferred<void>();
-  const settled = deferred<void>();
+  const extension = Promise.withResolvers<void>();
+  const held = Promise.withResolvers<void>();
+  const settled = Promise.withResolvers<void>();
   const { client } = await startTapped((queue) => ({
     settle: async (request: SettleRequest) => {
       for (const kind of ['extend', 'ack'] as const) if (request[kind]?.length) asked.push(kind);
@@ -355,7 +354,7 @@ it('no extension is sent, and none counts, once a task is being settled', async 
       return queue.settle(request);
     },
   }));
-  const seen = deferred<AbortSignal>();
+  const seen = Promise.withResolvers<AbortSignal>();
   const handle = await client.publisher().publish('mail', 1);
   void client.subscriber('mail', { leaseMs: LEASE_MS }).run(async (task) => {
     seen.resolve(task.signal);
@@ -378,7 +377,7 @@ it('a lease is extended early enough for two tries, but not before half of its t
 
 it('a queue that answers before its time, and with nothing, is not asked without a pause', async () => {
   const asked = { lease: 0, task: 0 };
-  const enough = deferred<void>();
+  const enough = Promise.withResolvers<void>();
   const { client } = await startTapped((queue) => ({
     lease: async () => {
       asked.lease++;
@@ -403,8 +402,8 @@ it('a queue that answers before its time, and with nothing, is not asked without
 it('fast handlers get prefetched tasks, which are released if the handlers become slow', async ({ client, queue }) => {
   await queue.enqueue('mail', tasksOf(200));
   const lease = vi.spyOn(queue, 'lease');
-  const stuck = deferred<void>();
-  const release = deferred<void>();
+  const stuck = Promise.withResolvers<void>();
+  const release = Promise.withResolvers<void>();
   let done = 0;
   const run = client.subscriber('mail').run(async () => {
     if (++done < 20) return;
@@ -426,7 +425,7 @@ it('fast handlers get prefetched tasks, which are released if the handlers becom
 it('slow handlers have none leased ahead', async ({ client, queue }) => {
   await queue.enqueue('mail', [{ payload: 1 }, { payload: 2 }, { payload: 3 }]);
   const lease = vi.spyOn(queue, 'lease');
-  const over = deferred<void>();
+  const over = Promise.withResolvers<void>();
   let done = 0;
   void client.subscriber('mail').run(async () => {
     const begunAt = performance.now();
@@ -461,7 +460,7 @@ describe('while the queue refuses calls, as during a change of the API key', () 
     );
     await queue.enqueue('t', tasksOf(1));
     const subscriber = client.subscriber('t');
-    const result = deferred<string>();
+    const result = Promise.withResolvers<string>();
     await expect(subscriber.run(() => result.promise, { concurrency: 2 })).rejects.toThrow('unauthenticated');
     result.resolve('old');
     await queue.drained('t');

@@ -9,7 +9,6 @@ import {
   type Publisher,
   type SubscriberOptions,
 } from '../../src/client/index.ts';
-import { deferred } from '../../src/engine/util/deferred.ts';
 import { onBoth, untilState } from './support/queue.ts';
 
 const topics = defineTopics({
@@ -91,7 +90,7 @@ onBoth('typed topics', (it) => {
     const client = connect({ topics });
     const misfit = await connect().publisher().publish('mail.bill', { cents: 'many' });
     const good = await client.publisher().publish('mail.bill', { cents: 7 });
-    const seen = deferred<unknown>();
+    const seen = Promise.withResolvers<unknown>();
     void client.subscriber('mail.bill').run((task) => seen.resolve(task.payload));
     expect(await seen.promise).toEqual({ cents: 7 });
     await good.result();

@@ -6,7 +6,6 @@ import { probed } from '../../src/cluster/bulk-calls.ts';
 import { swapSignal } from '../../src/cluster/peer-methods.ts';
 import { Router } from '../../src/cluster/router.ts';
 import { QueueError } from '../../src/core/errors.ts';
-import { deferred } from '../../src/engine/util/deferred.ts';
 import { manualEnvironment } from '../support/manual-environment.ts';
 import { addDeadLetters } from '../support/queue.ts';
 import { startServers } from './support/servers.ts';
@@ -62,7 +61,7 @@ test.each([
   await addDeadLetters(owner.queue, await topicAt(owner, 't/'), 1);
   const { key } = await front.queue.keys.createKey({ name: 'operator', roles: ['admin'] });
   const client = new AbortController();
-  const outcome = deferred<unknown>();
+  const outcome = Promise.withResolvers<unknown>();
   const spy = vi.spyOn(Router.prototype, 'share').mockImplementation(async function (this: Router, name, args, only) {
     const isAtOwner = (await this.here('topic', ['t/*']).then((info) => (info as TopicInfo).counts.dead)) === 1;
     if (!isAtOwner) return share.call(this, name, args, only);

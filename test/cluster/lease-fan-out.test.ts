@@ -8,14 +8,13 @@ import { PEER_TIMEOUT_MS } from '../../src/cluster/peer-client.ts';
 import { ANSWER_BYTES } from '../../src/core/bounds.ts';
 import { KNOBS } from '../../src/core/knobs.ts';
 import type { EngineQueue } from '../../src/engine/queue.ts';
-import { deferred } from '../../src/engine/util/deferred.ts';
 import { tasksOf, testQueue } from '../support/queue.ts';
 
 /** @param arrival delays the answers of the peer */
 async function twoServers(arrival?: Promise<void>) {
   const [{ queue, env }, second] = [await testQueue(), await testQueue()];
   const [here, peer] = [queue as EngineQueue, second.queue as EngineQueue];
-  const [leased, released] = [deferred<void>(), deferred<unknown>()];
+  const [leased, released] = [Promise.withResolvers<void>(), Promise.withResolvers<unknown>()];
   const release = async (leaseIds: readonly string[]): Promise<void> =>
     released.resolve(peer.settle({ release: leaseIds.map((leaseId) => ({ leaseId })) }));
   const calls = { leases: 0, watches: [] as AbortSignal[] };
@@ -61,7 +60,7 @@ test('a server that fails costs no task of another one, whichever is asked first
 });
 
 test('a call with tasks answers early in their lease, and releases the tasks that arrive later', async () => {
-  const arrival = deferred<void>();
+  const arrival = Promise.withResolvers<void>();
   const { env, here, peer, lease, leased, released } = await twoServers(arrival.promise);
   await here.enqueue('a', { payload: 'here' });
   await peer.enqueue('b', { payload: 'late' });
@@ -157,7 +156,7 @@ test('calls that may wait skip a peer that had no task, until shards move; other
 });
 
 test('a call waits at the new owner if its topic moves while it asks the former one', async () => {
-  const arrival = deferred<void>();
+  const arrival = Promise.withResolvers<void>();
   const { here, sources, leasing, lease, leased } = await twoServers(arrival.promise);
   sources.isHere = false;
   const answer = lease({ topics: ['t'], waitMs: 30_000 });
@@ -191,7 +190,7 @@ test('only the watches of the latest selections outlive their calls', async () =
 test('a watch whose connection was dropped in silence is replaced, so that it wakes the waiting call', async () => {
   const { env, peer, source, lease } = await twoServers();
   const { ready } = source;
-  const dropped = deferred<AbortSignal>();
+  const dropped = Promise.withResolvers<AbortSignal>();
   source.ready = async ({ signal }) => {
     source.ready = ready;
     dropped.resolve(signal!);

@@ -4,7 +4,6 @@ import { silentLogger } from '../../src/api/logger.ts';
 import { HttpTransport } from '../../src/cluster/http-transport.ts';
 import { ClusterQueue } from '../../src/cluster/queue.ts';
 import { refused } from '../../src/core/errors.ts';
-import { deferred } from '../../src/engine/util/deferred.ts';
 import type { WideColumnDatabase } from '../../src/storage/cassandra/wide-column.ts';
 import { StoreUnavailableError } from '../../src/storage/store.ts';
 import { connectTo } from '../cassandra/memory-keyspace.ts';
@@ -35,7 +34,7 @@ async function leaseOnIdleServer() {
   return {
     env,
     async outageOf(ms: number): Promise<void> {
-      const { promise, resolve: end } = deferred<void>();
+      const { promise, resolve: end } = Promise.withResolvers<void>();
       outage = promise;
       await env.advance(ms);
       end();

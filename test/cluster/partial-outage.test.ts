@@ -2,7 +2,6 @@
 import { expect, onTestFinished, test } from 'vitest';
 import type { Queue } from '../../src/api/queue.ts';
 import { Client } from '../../src/client/index.ts';
-import { deferred } from '../../src/engine/util/deferred.ts';
 import type { RowsQuery, WideColumnDatabase } from '../../src/storage/cassandra/wide-column.ts';
 import { PartitionUnavailableError } from '../../src/storage/store.ts';
 import { connectTo } from '../cassandra/memory-keyspace.ts';
@@ -127,7 +126,7 @@ test('a worker completes the other tasks at once, and the affected ones after th
   const { queue, settled, end } = await outageOfMessages();
   const client = new Client(queue);
   const acks = new Map<string, Promise<void>>();
-  const allTaken = deferred<void>();
+  const allTaken = Promise.withResolvers<void>();
   const handle = (task: { readonly topic: string; success(): Promise<void> }): void => {
     if (acks.set(task.topic, task.success()).size === TOPICS.length) allTaken.resolve();
   };

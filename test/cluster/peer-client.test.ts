@@ -12,7 +12,6 @@ import { Peers, PeerUnreachableError } from '../../src/cluster/peer-client.ts';
 import { fromWire, toWire } from '../../src/cluster/peer-encoding.ts';
 import { QueueError } from '../../src/core/errors.ts';
 import type { TlsCredentials } from '../../src/core/tls.ts';
-import { deferred } from '../../src/engine/util/deferred.ts';
 import { createServer } from '../../src/http/server.ts';
 import { makeAuthority } from '../support/authority.ts';
 import { manualEnvironment } from '../support/manual-environment.ts';
@@ -58,7 +57,10 @@ test('an invalid certificate is logged once, and the next connection uses a rene
   expect(told).toEqual([[{ address, code: 'SELF_SIGNED_CERT_IN_CHAIN' }, message]]);
   tls = { ca: authority.ca };
   await expect(call()).rejects.toThrow(PeerUnreachableError);
-  expect(told[1]).toEqual([{ address, code: 'UND_ERR_SOCKET' }, message]);
+  expect(told[1]).toEqual([{ address, code: 'ERR_SSL_TLSV13_ALERT_CERTIFICATE_REQUIRED' }, message]);
+  tls = { ca: authority.ca, ...(await (await makeAuthority('strangers')).issue('server')) };
+  await expect(call()).rejects.toThrow(PeerUnreachableError);
+  expect(told[2]).toEqual([{ address, code: 'UND_ERR_SOCKET' }, message]);
   tls = { ca: authority.ca, ...own };
   await expect(call()).resolves.toEqual(['look', [1]]);
 
@@ -143,7 +145,7 @@ async function embeddedPeer(answerTo: (method: string) => Promise<unknown>) {
 }
 
 test('Q10: the transport evicts idle peers, but none with a running call', async () => {
-  const slow = deferred<string>();
+  const slow = Promise.withResolvers<string>();
   const { calls, transport, peer } = await embeddedPeer(async (method) => method === 'slow' && slow.promise);
   const clock = vi.spyOn(performance, 'now');
   onTestFinished(() => clock.mockRestore());
@@ -159,7 +161,7 @@ test('Q10: the transport evicts idle peers, but none with a running call', async
 });
 
 test('the listener of an embedded queue sends its last answers before it closes', async () => {
-  const [called, stopped] = [deferred<void>(), deferred<string>()];
+  const [called, stopped] = [Promise.withResolvers<void>(), Promise.withResolvers<string>()];
   const { calls, peer, close } = await embeddedPeer(() => {
     called.resolve();
     return stopped.promise;

@@ -1,10 +1,9 @@
 import { expect, test } from 'vitest';
 import { PoolShares } from '../../src/cluster/pool-shares.ts';
-import { deferred } from '../../src/engine/util/deferred.ts';
 
 test('each key gets half of the connections that others leave, and its further calls wait in order', async () => {
   const shares = new PoolShares(8);
-  const { promise: answers, resolve: answer } = deferred<void>();
+  const { promise: answers, resolve: answer } = Promise.withResolvers<void>();
   const begun: string[] = [];
   const call = (name: string, signal = new AbortController().signal) =>
     shares.run({ id: name[0]!, share: 1 / 2 }, signal, () => {

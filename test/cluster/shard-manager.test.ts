@@ -6,7 +6,6 @@ import { Peers } from '../../src/cluster/peer-client.ts';
 import { ShardManager } from '../../src/cluster/shard-manager.ts';
 import { ShardMover } from '../../src/cluster/shard-mover.ts';
 import { copyStore, unsealStore } from '../../src/copy/copy.ts';
-import { deferred } from '../../src/engine/util/deferred.ts';
 import { joinKeyspace } from '../../src/storage/cassandra/open-store.ts';
 import { SERVER } from '../../src/storage/cassandra/wide-tables.ts';
 import { MemoryStore, MemoryTables } from '../../src/storage/memory.ts';
@@ -54,7 +53,7 @@ test('a server that has started before a copy takes no shard of the sealed keysp
 test('all requests during a slow poll share the next poll', async () => {
   const { database, env, manager } = await start();
   const { read } = database;
-  const { promise: answers, resolve: answer } = deferred<void>();
+  const { promise: answers, resolve: answer } = Promise.withResolvers<void>();
   let polls = 0;
   database.read = (query) => {
     polls += Number(query.table === SERVER);
@@ -102,7 +101,7 @@ test('waiting calls are told if an owner was presumed dead, and turns out to be 
 });
 
 test('a server is not ready while the load of a shard takes long', async () => {
-  const loaded = deferred<void>();
+  const loaded = Promise.withResolvers<void>();
   const { env, manager, peer, store } = await start(() => loaded.promise);
   const pollFor = async (seconds: number): Promise<void> => {
     for (let second = 0; second < seconds; second++) await Promise.all([manager.refresh(), env.advance(1_000)]);

@@ -1,6 +1,6 @@
 import { randomBytes } from 'node:crypto';
 import { crc32 } from 'node:zlib';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import {
   endOf,
@@ -60,8 +60,8 @@ describe('prefixes', () => {
     { minLength: 1, maxLength: 6 },
   );
 
-  it('mean the same without those that others cover', () => {
-    fc.assert(
+  it('mean the same without those that others cover', async () => {
+    await fc.assert(
       fc.property(prefixes, text, (all, topic) => {
         const few = minimalPrefixes(all);
         expect(mayUse(few, topic)).toBe(mayUse(all, topic));
@@ -70,8 +70,8 @@ describe('prefixes', () => {
     );
   });
 
-  it('meet what is asked for in exactly the topics that are in both', () => {
-    fc.assert(
+  it('meet what is asked for in exactly the topics that are in both', async () => {
+    await fc.assert(
       fc.property(prefixes, text, text, (all, asked, topic) => {
         const few = minimalPrefixes(all);
         expect(mayUse(narrowPrefix(few, asked), topic)).toBe(mayUse(few, topic) && topic.startsWith(asked));

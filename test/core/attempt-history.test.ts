@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { parseHistory, withAttempt } from '../../src/core/attempt-history.ts';
 import { backoffMs } from '../../src/core/backoff.ts';
@@ -6,8 +6,8 @@ import { HISTORY, REASON_CHARACTERS } from '../../src/core/bounds.ts';
 import { DEFAULT_SETTINGS } from '../../src/core/settings.ts';
 
 describe('history', () => {
-  test('keeps the newest attempts, in order, with reasons cut short', () => {
-    fc.assert(
+  test('keeps the newest attempts, in order, with reasons cut short', async () => {
+    await fc.assert(
       fc.property(fc.array(fc.string({ maxLength: 3_000 }), { minLength: 1, maxLength: 40 }), (reasons) => {
         let history: string | null = null;
         for (const [attempt, reason] of reasons.entries()) {

@@ -1,6 +1,5 @@
 import { expect, test } from 'vitest';
 import { Semaphore } from '../../src/core/semaphore.ts';
-import { deferred } from '../../src/engine/util/deferred.ts';
 
 test('callers wait in order', async () => {
   const semaphore = new Semaphore(1);
@@ -13,7 +12,7 @@ test('callers wait in order', async () => {
 
 test('an aborted wait and failed work keep no capacity', async () => {
   const semaphore = new Semaphore(1);
-  const { promise: held, resolve: release } = deferred<void>();
+  const { promise: held, resolve: release } = Promise.withResolvers<void>();
   void semaphore.run(() => held);
   const controller = new AbortController();
   const aborted = semaphore.run(() => held, controller.signal);

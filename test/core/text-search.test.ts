@@ -1,11 +1,11 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { includesText } from '../../src/core/text-search.ts';
 
-test('finds what `includes` finds, also in texts that almost repeat', () => {
+test('finds what `includes` finds, also in texts that almost repeat', async () => {
   const runs = (maxLength: number) =>
     fc.array(fc.constantFrom(1, 130, 260), { maxLength }).map((all) => all.map((n) => 'a'.repeat(n)).join('b'));
-  fc.assert(
+  await fc.assert(
     fc.property(runs(12), runs(4), (text, pattern) => includesText(text, pattern) === text.includes(pattern)),
     { numRuns: 2_000 },
   );

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import {
   afterLease,
@@ -22,8 +22,8 @@ const topic = fc
   .filter((name) => topicNameFault(name) === null);
 
 describe('names and keys', () => {
-  test('what is no lease token is none, and nothing throws', () => {
-    fc.assert(
+  test('what is no lease token is none, and nothing throws', async () => {
+    await fc.assert(
       fc.property(fc.string({ unit: 'binary' }), (text) => {
         expect(parseLeaseToken(text)).toBeNull();
       }),
@@ -33,8 +33,8 @@ describe('names and keys', () => {
       expect(parseLeaseToken(text)).toBeNull();
   });
 
-  test('a lease token is read as it was written, for any topic', () => {
-    fc.assert(
+  test('a lease token is read as it was written, for any topic', async () => {
+    await fc.assert(
       fc.property(topic, fc.nat({ max: 10 }), fc.nat(), (name, tier, id) => {
         const leaseId = 'Aa0_-'.repeat(5).slice(0, 22);
         const place = { topic: name, tier, id };
@@ -43,8 +43,8 @@ describe('names and keys', () => {
     );
   });
 
-  test('UTF-8 is counted, and what is not well formed is found', () => {
-    fc.assert(
+  test('UTF-8 is counted, and what is not well formed is found', async () => {
+    await fc.assert(
       fc.property(fc.string({ unit: 'binary' }), (text) => {
         if (isWellFormed(text)) expect(utf8Bytes(text)).toBe(Buffer.byteLength(text, 'utf8'));
         expect(isWellFormed(text)).toBe(Buffer.from(text, 'utf8').toString('utf8') === text);
@@ -64,8 +64,8 @@ describe('names and keys', () => {
     expect(checkTopic('mail')).toBe('mail');
   });
 
-  test('keys of message ids and of uids never meet; buckets and shards are stable and in range', () => {
-    fc.assert(
+  test('keys of message ids and of uids never meet; buckets and shards are stable and in range', async () => {
+    await fc.assert(
       fc.property(fc.string(), fc.integer({ min: 1, max: 300 }), (text, count) => {
         expect(messageIdKey(text)).not.toBe(uidKey(text));
         expect(bucketOf(text, count)).toBe(bucketOf(text, count));
@@ -92,8 +92,8 @@ describe('priorities', () => {
     .uniqueArray(fc.integer({ min: -1_000, max: 1_000 }), { minLength: 1, maxLength: TIERS })
     .map((list) => list.sort((a, b) => a - b));
 
-  test('a tier is one of ten; a higher priority is never on a lower tier', () => {
-    fc.assert(
+  test('a tier is one of ten; a higher priority is never on a lower tier', async () => {
+    await fc.assert(
       fc.property(
         fc.option(bands),
         fc.integer({ min: -2_000, max: 2_000 }),
@@ -109,8 +109,8 @@ describe('priorities', () => {
     );
   });
 
-  test('a band begins where it says', () => {
-    fc.assert(
+  test('a band begins where it says', async () => {
+    await fc.assert(
       fc.property(bands, (list) => {
         for (const [tier, from] of list.entries())
           expect(tierOf(from, { bands: list, buckets: null, ordered: false }, 0)).toBe(tier);
@@ -133,8 +133,8 @@ describe('priorities', () => {
   });
 });
 
-test('backoff doubles up to its cap, and half of it is random', () => {
-  fc.assert(
+test('backoff doubles up to its cap, and half of it is random', async () => {
+  await fc.assert(
     fc.property(
       fc.integer({ min: 1, max: 2_000 }),
       fc.integer({ min: 0, max: 100_000 }),
@@ -166,8 +166,8 @@ describe('limits', () => {
     ),
   });
 
-  test('the allowance grows at `nextAt`, and not before', () => {
-    fc.assert(
+  test('the allowance grows at `nextAt`, and not before', async () => {
+    await fc.assert(
       fc.property(
         limits,
         fc.nat({ max: 1_000 }),
@@ -187,8 +187,8 @@ describe('limits', () => {
     );
   });
 
-  test('the allowance of a rate grows at the same millisecond whenever it is asked', () => {
-    fc.assert(
+  test('the allowance of a rate grows at the same millisecond whenever it is asked', async () => {
+    await fc.assert(
       fc.property(
         fc.record({
           tasks: fc.integer({ min: 1, max: 50 }),
@@ -211,8 +211,8 @@ describe('limits', () => {
     );
   });
 
-  test('a topic that takes all that it may never exceeds a limit', () => {
-    fc.assert(
+  test('a topic that takes all that it may never exceeds a limit', async () => {
+    await fc.assert(
       fc.property(
         limits,
         fc.array(fc.record({ wait: fc.nat({ max: 300 }), settle: fc.nat({ max: 3 }) }), { maxLength: 60 }),

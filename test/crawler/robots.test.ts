@@ -14,6 +14,8 @@ describe('parseRobots', () => {
     ['User-agent: *\nDisallow: /x', '/xy', false],
     ['User-agent: *\nDisallow: /x', '/y/x', true],
     ['User-agent: *\nDisallow: /*?f[', '/x?f[0]=a', false],
+    ['User-agent: *\nDisallow: /*?f%5B', '/x?f[0]=a', false],
+    ['User-agent: *\nDisallow: /*?f[', '/x?f%5B0%5D=a', false],
     ['User-agent: *\nDisallow: /*|', '/x?a|b', false],
     ["User-agent: *\nDisallow: /*?q='", "/x?q='a", false],
     ['User-agent: *\nDisallow: /a%2A', '/a*', false],

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { isTrap, normaliseUrl } from '../../crawler-example/url.ts';
 
@@ -57,13 +57,13 @@ describe('normaliseUrl', () => {
     expect(normaliseUrl(raw, BASE)).toBeNull();
   });
 
-  it('gives every spelling of an address one form, which is its own', () => {
+  it('gives every spelling of an address one form, which is its own', async () => {
     const urls = fc.oneof(
       fc.webUrl({ withQueryParameters: true, withFragments: true }),
       fc.string(),
       fc.string({ unit: 'binary' }),
     );
-    fc.assert(
+    await fc.assert(
       fc.property(urls, (raw) => {
         const once = normaliseUrl(raw, BASE);
         if (once === null) return;

@@ -1,6 +1,5 @@
 import { afterAll, expect, it, onTestFinished, vi } from 'vitest';
 import type { SettingsPatch } from '../../src/api/queue.ts';
-import { deferred } from '../../src/engine/util/deferred.ts';
 import { tasksOf } from '../support/queue.ts';
 import { openPage } from './support/browser.ts';
 import { browserForFile, click, confirm } from './support/pages.ts';
@@ -195,7 +194,7 @@ it('names the bounds of a setting in its units', async () => {
 
 /** Holds back the page's calls with this method. @returns a function that lets them pass */
 async function hold(method: string): Promise<() => void> {
-  const { promise: released, resolve: release } = deferred<void>();
+  const { promise: released, resolve: release } = Promise.withResolvers<void>();
   await page.route('**/v1/**', async (route) => {
     if (route.request().method() === method) await released;
     await route.continue();

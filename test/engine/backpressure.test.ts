@@ -1,7 +1,6 @@
 /** A server that cannot keep up slows its publishers down, and says so (Q10). */
 import { expect, onTestFinished, test, vi } from 'vitest';
 import type { QueueError } from '../../src/core/errors.ts';
-import { deferred } from '../../src/engine/util/deferred.ts';
 import { namesOf } from './support/parking.ts';
 import { Server } from './support/server.ts';
 
@@ -11,7 +10,7 @@ async function startedWithStuckPromoter() {
   let lead = 0;
   const server: Server = new Server();
   const queue = await server.start({ topicBytes: 256 * 1024, now: () => server.clock.now + lead++ });
-  const [readRange, promoting] = [server.store.readRange.bind(server.store), deferred<void>()];
+  const [readRange, promoting] = [server.store.readRange.bind(server.store), Promise.withResolvers<void>()];
   server.store.readRange = async (table, ...rest) => {
     if (table === 'delayed') await promoting.promise;
     return readRange(table, ...rest);
@@ -117,7 +116,7 @@ test('a stop refuses the large writes that are throttled', async () => {
 });
 
 test('a server that refuses all calls behind a stalled commit is not ready, although its store answers', async () => {
-  const [server, stall] = [new Server(), deferred<void>()];
+  const [server, stall] = [new Server(), Promise.withResolvers<void>()];
   const store = server.openStore({ shards: 2 });
   const queue = await server.startOn(store, { scanner: false });
   onTestFinished(() => queue.stop());

@@ -3,7 +3,6 @@
 import { expect, vi } from 'vitest';
 import { Engine } from '../../src/engine/engine.ts';
 import { State } from '../../src/engine/state/state.ts';
-import { deferred } from '../../src/engine/util/deferred.ts';
 import { ackNext, nackNext } from '../support/queue.ts';
 import { test } from './support/fixtures.ts';
 import { Server, started } from './support/server.ts';
@@ -220,7 +219,7 @@ test.each([
   for (let call = 0; call < 10; call++) await queue.enqueue('t', tasks);
   const { store } = server;
   const { commit } = store;
-  const { promise: stopped, resolve } = deferred<Promise<void>>();
+  const { promise: stopped, resolve } = Promise.withResolvers<Promise<void>>();
   store.commit = (...args) => {
     resolve(queue.stop());
     return commit.apply(store, args);

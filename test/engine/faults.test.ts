@@ -4,7 +4,6 @@ import { expect, onTestFinished, vi } from 'vitest';
 import { LeaseWaiters } from '../../src/engine/scheduling/lease-waiters.ts';
 import { RunningPurges } from '../../src/engine/scheduling/running-purges.ts';
 import { KeyedJob } from '../../src/engine/services/keyed-job.ts';
-import { deferred } from '../../src/engine/util/deferred.ts';
 import { openQueue } from '../../src/open.ts';
 import { MemoryStore } from '../../src/storage/memory.ts';
 import { Journal } from '../../src/storage/sqlite/journal.ts';
@@ -356,7 +355,7 @@ test('a waiting worker gets its task when the store refuses a pause', async ({ s
   await queue.configure('a', { blockedUntil: START + 100 });
   void queue.lease({ waitMs: 60_000 });
   await server.settle();
-  const commit = deferred<void>();
+  const commit = Promise.withResolvers<void>();
   vi.spyOn(store, 'commit').mockReturnValueOnce(commit.promise);
   const paused = queue.pause('a');
   await server.pass(200);
@@ -374,7 +373,7 @@ test('a worker that was woken right before a refusal gets its task from the next
   await queue.configure('a', { blockedUntil: START + 100 });
   void queue.lease({ waitMs: 60_000 });
   await server.settle();
-  const commit = deferred<void>();
+  const commit = Promise.withResolvers<void>();
   vi.spyOn(server.store, 'commit').mockReturnValueOnce(commit.promise);
   const refused = expect(queue.pause('other')).rejects.toEqual(unavailable);
   await server.settle();

@@ -1,7 +1,6 @@
 import { expect, test, vi } from 'vitest';
 import { type Job, KeyedJob } from '../../src/engine/services/keyed-job.ts';
 import { PeriodicJob } from '../../src/engine/services/periodic-job.ts';
-import { deferred } from '../../src/engine/util/deferred.ts';
 import { Server } from './support/server.ts';
 
 function jobOf(step: Job['step']) {
@@ -16,7 +15,7 @@ function jobOf(step: Job['step']) {
 }
 
 test('a job runs a bounded number of keys at a time, and all of them in the end', async () => {
-  const finished = deferred<void>();
+  const finished = Promise.withResolvers<void>();
   const step = vi.fn(() => finished.promise);
   const { server, job } = jobOf(step);
   job.add(Array.from({ length: 1_000 }, (_, index) => `t${index}`));
@@ -32,7 +31,7 @@ test.each([
   ['evil/', 'good'],
   ['tenants/evil/', 'tenants/good/t'],
 ])('Q10: the long steps of %s* leave a slot for %s', async (evil, good) => {
-  const finished = deferred<void>();
+  const finished = Promise.withResolvers<void>();
   const step = vi.fn((_key: string) => finished.promise);
   const { server, job } = jobOf(step);
   job.add(Array.from({ length: 1_000 }, (_, index) => `${evil}${index % 500}/${index}`));
@@ -59,7 +58,7 @@ test('Q10: the failing keys of one prefix leave a slot for another, and get thei
 });
 
 test('a key that is added while it runs gets one more run afterwards', async () => {
-  const finished = deferred<void>();
+  const finished = Promise.withResolvers<void>();
   const step = vi.fn(() => finished.promise);
   const { server, job } = jobOf(step);
   for (let adds = 0; adds < 3; adds++) {

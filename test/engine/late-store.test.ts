@@ -3,7 +3,6 @@
  */
 import { expect, test, vi } from 'vitest';
 import { DerivedState } from '../../src/engine/derived-state.ts';
-import { deferred } from '../../src/engine/util/deferred.ts';
 import { StoreUnavailableError } from '../../src/storage/store.ts';
 import type { Table } from '../../src/storage/tables.ts';
 import { fill, namesOf } from './support/parking.ts';
@@ -13,7 +12,7 @@ import { Server } from './support/server.ts';
 async function start(table: Table) {
   const server = new Server();
   const store = server.openStore({ shards: 2 });
-  const answer = deferred<void>();
+  const answer = Promise.withResolvers<void>();
   const commit = store.commit.bind(store);
   let isBlocked = false;
   store.commit = async (changes, trimmed) => {
@@ -66,7 +65,7 @@ test('a topic stays resident while its commit is in flight, also after a later c
   const server = new Server();
   const store = server.openStore({ shards: 2 });
   const queue = await server.startOn(store, { scanner: false, spareTopics: 0 });
-  const answer = deferred<void>();
+  const answer = Promise.withResolvers<void>();
   let outcome = (): Promise<void> => answer.promise;
   store.commit = () => outcome();
   const evicted = vi.spyOn(DerivedState.prototype, 'onEvicted');

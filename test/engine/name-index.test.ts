@@ -1,13 +1,13 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { NameIndex } from '../../src/engine/state/name-index.ts';
 import type { Topic } from '../../src/engine/state/topic.ts';
 
-test('topics come in the order of their names, whatever was added and deleted', () => {
+test('topics come in the order of their names, whatever was added and deleted', async () => {
   // Enough names to fill several chunks.
   const number = fc.integer({ min: 0, max: 5_000 });
   const steps = fc.array(fc.record({ number, isDeleted: fc.boolean() }), { minLength: 1, maxLength: 500 });
-  fc.assert(
+  await fc.assert(
     fc.property(steps, number, (steps, from) => {
       const topics = new NameIndex();
       const known = new Set<string>();

@@ -3,7 +3,6 @@ import { expect, vi } from 'vitest';
 import type { LeasedTask } from '../../src/api/queue.ts';
 import type { EngineOptions } from '../../src/engine/engine.ts';
 import { FREE_SLOT } from '../../src/engine/state/prefix-slots.ts';
-import { deferred } from '../../src/engine/util/deferred.ts';
 import type { CheckpointRow } from '../../src/storage/tables.ts';
 import { ackAll, nackAll, nackNext, tasksOf } from '../support/queue.ts';
 import { times } from '../support/times.ts';
@@ -224,7 +223,7 @@ test('the prefixes of topics without leases do not count as memory of leases (Q1
   await fill(queue, ['good/a']);
   // These topics overfill the memory until their commit is durable.
   const deep = namesOf('deep/', 100).map((name) => ({ topic: `${name}/a/b/c/d/e/f/g`, payload: 1 }));
-  const [commit, stall] = [server.store.commit.bind(server.store), deferred<void>()];
+  const [commit, stall] = [server.store.commit.bind(server.store), Promise.withResolvers<void>()];
   server.store.commit = (...args) => stall.promise.then(() => commit(...args));
   void queue.enqueueMany(deep);
   await server.settle();

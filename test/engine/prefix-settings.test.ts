@@ -3,7 +3,6 @@ import { expect, onTestFinished, test, vi } from 'vitest';
 import { silentLogger } from '../../src/api/logger.ts';
 import { KNOBS } from '../../src/core/knobs.ts';
 import { FREE_SLOT, PREFIXES_VERSION } from '../../src/engine/state/prefix-slots.ts';
-import { deferred } from '../../src/engine/util/deferred.ts';
 import type { MemoryStore } from '../../src/storage/memory.ts';
 import { StoreUnavailableError } from '../../src/storage/store.ts';
 import type { PrefixRow } from '../../src/storage/tables.ts';
@@ -133,7 +132,7 @@ test('a new owner builds on the last change of its predecessor, which it has not
 
 test('a refresh finds a change that has the same version as one that was rolled back', async () => {
   const { server, queue, store } = await started();
-  const refusal = deferred<void>();
+  const refusal = Promise.withResolvers<void>();
   const commit = vi.spyOn(store, 'commit').mockReturnValueOnce(refusal.promise);
   const configuring = queue.configure('p/*', { weight: 3 });
   await server.settle();

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { type Named, RankSearch, RankTree } from '../../src/engine/util/rank-tree.ts';
 
@@ -15,9 +15,9 @@ function toggled(names: readonly string[]) {
   return { tree, items };
 }
 
-test('a search finds the lowest ranks below its prefixes, as a sorted list would', () => {
+test('a search finds the lowest ranks below its prefixes, as a sorted list would', async () => {
   const toggles = fc.array(name, { maxLength: 300, size: 'max' });
-  fc.assert(
+  await fc.assert(
     fc.property(toggles, fc.array(name, { maxLength: 3 }), fc.nat(40), (names, prefixes, count) => {
       const { tree, items } = toggled(names);
       const search = new RankSearch<Named>();
@@ -37,8 +37,8 @@ function balancedHeightOf(node: RankTree<Named>['root']): number {
   return 1 + Math.max(left, right);
 }
 
-test('the tree stays balanced, whichever names are added and removed (Q10)', () => {
-  fc.assert(
+test('the tree stays balanced, whichever names are added and removed (Q10)', async () => {
+  await fc.assert(
     fc.property(fc.array(name, { maxLength: 300, size: 'max' }), (names) => {
       for (const order of [names, names.toSorted(), names.toSorted().reverse()])
         balancedHeightOf(toggled(order).tree.root);

@@ -1,7 +1,6 @@
 /** Memory shows a change before it is durable. Work that has seen it must not go wrong if the store then refuses it. */
 import { setImmediate } from 'node:timers/promises';
 import { expect, test } from 'vitest';
-import { deferred } from '../../src/engine/util/deferred.ts';
 import { type Change, StoreUnavailableError } from '../../src/storage/store.ts';
 import type { TaskRow } from '../../src/storage/tables.ts';
 import { tasksOf } from '../support/queue.ts';
@@ -22,7 +21,7 @@ async function start() {
   store.commit = (changes, trimmed) => {
     const applied = commit(changes, trimmed);
     if (!isHolding) return applied;
-    const { promise, resolve, reject } = deferred<void>();
+    const { promise, resolve, reject } = Promise.withResolvers<void>();
     const refuse = (): void => {
       server.tables.apply(changes.map((one) => ({ ...one, before: one.after, after: one.before }) as Change));
       reject(new StoreUnavailableError('refused'));

@@ -5,7 +5,6 @@ import { pause } from '../../src/core/runtime.ts';
 import type { EngineOptions } from '../../src/engine/engine.ts';
 import { openRangesOf } from '../../src/engine/state/open-tasks.ts';
 import { RowCache } from '../../src/engine/state/row-cache.ts';
-import { deferred } from '../../src/engine/util/deferred.ts';
 import { StoreDamagedError } from '../../src/storage/store.ts';
 import { setKnobs } from '../simulation/world/knobs.ts';
 import { releaseAll } from '../support/queue.ts';
@@ -17,7 +16,7 @@ const HOUR = 60 * MINUTE;
 
 /** Holds back the reads of a topic's tasks, also after a restart. */
 function holdTasksOf(topic: string) {
-  const [held, { readRange }] = [deferred<void>(), FaultyStore.prototype];
+  const [held, { readRange }] = [Promise.withResolvers<void>(), FaultyStore.prototype];
   vi.spyOn(FaultyStore.prototype, 'readRange').mockImplementation(async function (this: FaultyStore, ...args) {
     const rows = await readRange.apply(this, args);
     if (args[0] === 'task' && args[1].topic === topic) await held.promise;
@@ -107,7 +106,7 @@ test('eviction goes on during a slow read, which is then repeated', async () => 
   setKnobs({ pinnedBytes: 20_000 });
   const { server, queue } = await started({ ...NO_ROOM, cacheBytes: 0 });
   const { id } = await queue.enqueue('t', { payload: 1, messageId: 'm' });
-  const [held, read] = [deferred<void>(), server.store.read.bind(server.store)];
+  const [held, read] = [Promise.withResolvers<void>(), server.store.read.bind(server.store)];
   let isFirst = true;
   vi.spyOn(server.store, 'read').mockImplementation(async (table, keys) => {
     const [rows, isHeld] = [await read(table, keys), isFirst && table === 'message'];

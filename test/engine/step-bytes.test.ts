@@ -231,7 +231,7 @@ test('why reads only a step of the large tasks that block a topic', async () => 
   const server = new Server();
   const first = await start(server);
   await first.queue.enqueue('a', Array(100).fill({ payload }));
-  for (let left = 100; left > 0; ) {
+  for (let left = 100; left > 0;) {
     const nack = (await first.queue.lease({ max: 100 })).map(({ leaseId }) => ({ leaseId, delayMs: 60_000 }));
     left -= (await first.queue.settle({ nack })).nack.length;
   }

@@ -4,7 +4,6 @@ import { expect, onTestFinished, test, vi } from 'vitest';
 import type { LeasedTask } from '../../src/api/queue.ts';
 import { HttpQueue } from '../../src/client/http-queue.ts';
 import { Client } from '../../src/client/index.ts';
-import { deferred } from '../../src/engine/util/deferred.ts';
 import { MemoryStore } from '../../src/storage/memory.ts';
 import type { Change } from '../../src/storage/store.ts';
 import { serverForTest } from '../http/support/server.ts';
@@ -181,7 +180,7 @@ test('Q10: leases that share a commit parse their payloads after it, a few in ea
   await queue.enqueue('t', tasksOf(100, { payload: Array(5_000).fill({}) }));
   const parse = vi.spyOn(JSON, 'parse');
   const parsed = () => parse.mock.calls.filter(([text]) => text.startsWith('[{},')).length;
-  const { promise, resolve } = deferred<void>();
+  const { promise, resolve } = Promise.withResolvers<void>();
   mayCommit = promise;
   const leases = Array.from({ length: 100 }, () => queue.lease({ max: 1 }));
   while (queue.status().leased < 100) await setImmediate();

@@ -10,7 +10,6 @@ import { Feeder } from '../../src/engine/parking/feeder.ts';
 import { Newcomers } from '../../src/engine/parking/newcomers.ts';
 import { LeaseWaiters } from '../../src/engine/scheduling/lease-waiters.ts';
 import { StepScheduler } from '../../src/engine/scheduling/step-scheduler.ts';
-import { deferred } from '../../src/engine/util/deferred.ts';
 import type { TaskRow } from '../../src/storage/tables.ts';
 import { setKnobs } from '../simulation/world/knobs.ts';
 import { ackAll, releaseAll } from '../support/queue.ts';
@@ -193,7 +192,7 @@ test("a new topic visits only a few of one key's many searches, and evicts none 
 test("a new topic visits only a few of one key's many searches, also while they all wait to read the index", async () => {
   const { queue, store } = await withParkedTopics();
   const stem = `evil/${'a'.repeat(200)}`;
-  const [readActive, mayRead] = [store.readActive.bind(store), deferred<void>()];
+  const [readActive, mayRead] = [store.readActive.bind(store), Promise.withResolvers<void>()];
   vi.spyOn(store, 'readActive').mockImplementation((...args) => mayRead.promise.then(() => readActive(...args)));
   const searches = times(200, (at) => queue.lease({ topics: [`${stem.slice(0, at + 5)}*`], key: EVIL }));
   const visits = vi.spyOn(Newcomers.prototype, 'add');

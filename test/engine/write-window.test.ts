@@ -3,11 +3,10 @@ import { setImmediate as nextTurn } from 'node:timers/promises';
 import { expect, test } from 'vitest';
 import { KNOBS } from '../../src/core/knobs.ts';
 import { WriteWindow } from '../../src/engine/scheduling/write-window.ts';
-import { deferred } from '../../src/engine/util/deferred.ts';
 
 /** Makes a window that one step has filled, until `commit` resolves. */
 async function fullWindow() {
-  const [commits, commit, done] = [{ isLate: false }, deferred<void>(), [] as string[]];
+  const [commits, commit, done] = [{ isLate: false }, Promise.withResolvers<void>(), [] as string[]];
   const window = new WriteWindow({ steps: { resume: async () => {} }, commits });
   const step = (topic: string, holdsPool: boolean | null = null) =>
     window.run(topic, async (pacer) => {

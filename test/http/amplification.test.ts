@@ -2,7 +2,6 @@
 import { expect, it, onTestFinished, vi } from 'vitest';
 import { QueueError } from '../../src/core/errors.ts';
 import { parsingBytes } from '../../src/core/json.ts';
-import { deferred } from '../../src/engine/util/deferred.ts';
 import { ScopedQueue } from '../../src/http/auth/scoped-queue.ts';
 import { Admission } from '../../src/http/overload/admission.ts';
 import { times } from '../support/times.ts';
@@ -30,7 +29,7 @@ it('cuts a long field name in an error', async () => {
 });
 
 it("refuses a key's further schedules while many wait", async () => {
-  const [scoped, gate] = [new ScopedQueue(server.queue, ['a/']), deferred<{ schedules: [] }>()];
+  const [scoped, gate] = [new ScopedQueue(server.queue, ['a/']), Promise.withResolvers<{ schedules: [] }>()];
   const list = vi.spyOn(server.queue, 'schedules').mockReturnValue(gate.promise);
   onTestFinished(() => list.mockRestore());
   const calls = times(20, (at) => scoped.setSchedule(`a/${at}`, { topic: 'a/t', pattern: '0 0 1 1 *', payload: 1 }));
@@ -60,7 +59,7 @@ it.each([
   ['cancel', 32, 'DELETE', '/v1/topics/a%2Ft/tasks/none'],
 ] as const)('a key runs %s only %d times at once', async (name, slots, method, path) => {
   const { key } = await keyed.newKey({ prefixes: ['a/'] });
-  const gate = deferred<never>();
+  const gate = Promise.withResolvers<never>();
   const running = vi.spyOn(keyed.queue, name).mockReturnValue(gate.promise);
   const admitted = vi.spyOn(Admission.prototype, 'work');
   onTestFinished(() => void vi.restoreAllMocks());

@@ -1,8 +1,9 @@
 /** The checks on the bytes of a body, before validation sees its fields. */
 import { randomBytes } from 'node:crypto';
-import { once } from 'node:events';
+import type { Socket } from 'node:net';
+import { setImmediate } from 'node:timers/promises';
 import { brotliCompressSync, deflateSync, gzipSync } from 'node:zlib';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { afterEach, describe, expect, it } from 'vitest';
 import { structureFault } from '../../src/http/parsing/json-checks.ts';
 import { times } from '../support/times.ts';
@@ -209,9 +210,9 @@ describe('structureFault', () => {
     expect(structureFault(Buffer.from(text), levels)).toBe(fault);
   });
 
-  it('skips strings of every length, whatever they contain', () => {
+  it('skips strings of every length, whatever they contain', async () => {
     const text = fc.array(fc.constantFrom('\\', '"', '[', '[[[', 'x'.repeat(40)), { maxLength: 20 });
-    fc.assert(
+    await fc.assert(
       fc.property(text, (parts) => {
         const json = JSON.stringify([parts.join('')]);
         expect(structureFault(Buffer.from(json), 1)).toBeNull();
@@ -246,24 +247,31 @@ describe('a body in chunks of one byte', () => {
   const head = (line: string) => rawHead(line, 'Transfer-Encoding: chunked');
   const chunked = (text: string) => `${text.replace(/./g, '1\r\n$&\r\n')}0\r\n\r\n`;
 
-  it('arrives unchanged if it is short', async () => {
-    const payload = randomBytes(1_000).toString('hex');
+  /** Sends a whole body, one chunk in each turn of the event loop, so that the server reads each chunk alone. */
+  async function trickle(socket: Socket): Promise<void> {
+    socket.setNoDelay();
+    for (let sent = 0; sent < 10_000; sent++) await setImmediate(socket.write('1\r\n \r\n'));
+    socket.write('0\r\n\r\n');
+  }
+
+  it('arrives unchanged if the chunks are sent together', async () => {
+    const payload = randomBytes(5_000).toString('hex');
     const raw = await sendRaw(server.port, head(`POST ${tasksPath('chunks')}`) + chunked(task(`"${payload}"`)));
     await raw.until(/^HTTP\/1.1 201/);
     raw.socket.destroy();
     expect(await server.queue.lease({ topics: ['chunks'] })).toMatchObject([{ payload }]);
   });
 
-  it('Q10: is refused if it is long', async () => {
-    const raw = await sendRaw(server.port, head(`POST ${PATH}`) + chunked(task('1').padEnd(5_000)));
+  it('Q10: is refused if many chunks arrive one by one', async () => {
+    const raw = await sendRaw(server.port, head(`POST ${PATH}`));
+    await trickle(raw.socket);
     await raw.until(/^HTTP\/1.1 413.*tiny pieces/s);
   });
 
   it('Q10: closes its connection even if no route reads it', async () => {
     const raw = await sendRaw(server.port, head('GET /healthz'));
     await raw.until(/^HTTP\/1.1 200/);
-    raw.socket.write(chunked(' '.repeat(5_000)));
-    await once(raw.socket, 'close');
+    await Promise.all([trickle(raw.socket), new Promise((closed) => raw.socket.once('close', closed))]);
   });
 });
 

@@ -3,7 +3,7 @@ import type { ServerResponse } from 'node:http';
 import { setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
 import { gzipSync } from 'node:zlib';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest';
 import type { BudgetUsage } from '../../src/http/overload/budgets.ts';
 import { type BudgetLimits, halfOfMemory, limitsFrom } from '../../src/http/overload/sizing.ts';
@@ -558,7 +558,7 @@ describe('a reservation', () => {
       nowhere: rawPost('/nowhere', text),
     };
     await fc.assert(
-      fc.asyncProperty(fc.array(way, { minLength: 1, maxLength: 12 }), async (ways) => {
+      fc.property(fc.array(way, { minLength: 1, maxLength: 12 }), async (ways) => {
         await Promise.all(
           ways.map(async ({ kind, part, leaves, again }) => {
             const all = Buffer.from(requests[kind]!);

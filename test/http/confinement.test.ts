@@ -2,7 +2,7 @@
  * A key cannot observe other tenants. Two queues go through the same steps at the same times, but only one has other tenants.
  * The key must get the same answers from both.
  */
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import type { Queue } from '../../src/api/queue.ts';
 import { mayUse, ROLES } from '../../src/core/api-key.ts';
@@ -289,7 +289,7 @@ async function makeOther(
 describe('a key for some topics', () => {
   it('gets the same answers with and without other tenants', { timeout: 120_000 }, async () => {
     await fc.assert(
-      fc.asyncProperty(
+      fc.property(
         fc.uniqueArray(fc.constantFrom(...KEY_PREFIXES), { minLength: 1, maxLength: 3 }),
         fc.array(step, { minLength: 20, maxLength: 60 }),
         async (some, steps) => {

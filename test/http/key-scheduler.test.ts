@@ -25,7 +25,7 @@ function setUp() {
           bytes,
           begin: (refusal) => {
             begun.push(name);
-            for (const until = performance.now() + workMs; performance.now() < until; );
+            for (const until = performance.now() + workMs; performance.now() < until;);
             resolve(refusal?.code ?? 'served');
           },
         });
@@ -119,7 +119,7 @@ it("charges a query's later steps to its own key, and then ends all queries of t
   const commit = setImmediate();
   const query = (costUs: number) => async () => {
     await commit;
-    for (const [cpu, until] = [process.cpuUsage(), performance.now() + costUs / 1_000]; ; )
+    for (const [cpu, until] = [process.cpuUsage(), performance.now() + costUs / 1_000]; ;)
       if (process.cpuUsage(cpu).user >= costUs && performance.now() > until) break;
     await setImmediate();
     currentPayer()!.checkTime();

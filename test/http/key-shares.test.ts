@@ -4,7 +4,6 @@ import { createGunzip, type Gunzip, gzipSync } from 'node:zlib';
 import { expect, it, onTestFinished, vi } from 'vitest';
 import type { LeasedTask } from '../../src/api/queue.ts';
 import { KEY_TIME } from '../../src/core/bounds.ts';
-import { deferred } from '../../src/engine/util/deferred.ts';
 import { Admission } from '../../src/http/overload/admission.ts';
 import { times } from '../support/times.ts';
 import {
@@ -88,7 +87,7 @@ it.each([
   const [{ leaseId }] = (await queue.lease({})) as [LeasedTask];
   const settle = queue.settle.bind(queue);
   let [running, most] = [0, 0];
-  const isFull = deferred<void>();
+  const isFull = Promise.withResolvers<void>();
   // No settlement ends before the window is full, and a call of the other tenant has passed.
   queue.settle = async (...args) => {
     most = Math.max(most, ++running);
@@ -167,7 +166,7 @@ it('a key at its share of the connections can settle, and replaces only its own 
 /** Sends 64 calls that hang until `finish`, and closes the connection of each. */
 async function abandonCalls(line: string, operation: string, prefixes?: readonly string[]) {
   const { server, queue, port, call, newKey, good } = await start({});
-  const [{ key }, finished] = [await newKey({ ...(prefixes && { prefixes }) }), deferred<void>()];
+  const [{ key }, finished] = [await newKey({ ...(prefixes && { prefixes }) }), Promise.withResolvers<void>()];
   const hanging = vi.fn(() => finished.promise);
   Object.assign(queue, { [operation]: hanging });
   const handled = vi.spyOn(Admission.prototype, 'work');
@@ -235,7 +234,7 @@ it("unread answers of medium size stay within their key's share", async () => {
   const { server, port, queue, newKey } = await start({ budgets: { memoryBytes: 4_000_000 } });
   const [{ key }, raw] = [await newKey({ prefixes: ['a/'] }), await connectRaw(port)];
   const { id } = await queue.enqueue('a/t', { payload: 'x'.repeat(100_000) });
-  const [info, allBegun] = [await queue.task('a/t', id!), deferred<void>()];
+  const [info, allBegun] = [await queue.task('a/t', id!), Promise.withResolvers<void>()];
   let begun = 0;
   const reschedule = async () => {
     if (++begun === 12) allBegun.resolve();

@@ -211,7 +211,7 @@ describe('a key for some topics', () => {
     for (const topic of ['p/a', 'p/b/1', 'p/b/2', 'p/c', 'p/d/1', 'p/e'])
       await server.queue.enqueue(topic, { payload: 1 });
     const pages: object[] = [];
-    for (let after = ''; pages.length < 10; ) {
+    for (let after = ''; pages.length < 10;) {
       const { json } = await send('GET', `/v1/topics?limit=1&after=${encodeURIComponent(after)}`, key);
       pages.push({ topics: json.topics.map(({ topic }: { topic: string }) => topic), after: json.after });
       if (json.after === undefined) break;

@@ -1,5 +1,5 @@
 /** Topic names with every odd character, through every way a name travels: path, body, query, lease token. */
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { topicNameFault } from '../../src/core/names.ts';
 import { expectProblem, serverForFile, tasksPath, topicPath } from './support/server.ts';
@@ -36,7 +36,7 @@ describe('accepted names', () => {
     const name = fc
       .string({ unit: 'binary', minLength: 1, maxLength: 60 })
       .filter((text) => topicNameFault(text) === null);
-    await fc.assert(fc.asyncProperty(name, roundTrip), { numRuns: 60 });
+    await fc.assert(fc.property(name, roundTrip), { numRuns: 60 });
   });
 
   it('composed and decomposed letters are different names', async () => {

@@ -135,7 +135,7 @@ it('pauses no key for the garbage collections during its call', async () => {
   const call = (id: string, gcMs = 0) =>
     new Promise((resolve) => {
       const begin = (refusal: unknown): void => {
-        for (const until = performance.now() + gcMs; performance.now() < until; ) collect();
+        for (const until = performance.now() + gcMs; performance.now() < until;) collect();
         resolve(refusal);
       };
       scheduler.queue(accounts.of({ id, prefixes: [id] } as unknown as ApiKey), { lane: 'normal', bytes: 0, begin });

@@ -1,6 +1,5 @@
 import { describe, expect, it } from 'vitest';
 import { ERROR_CODES } from '../../src/core/errors.ts';
-import { deferred } from '../../src/engine/util/deferred.ts';
 import { metricsOf } from '../../src/http/observability/metrics.ts';
 import { serveDashboard } from '../../src/index.ts';
 import { memoryQueue } from '../support/memory-queue.ts';
@@ -155,7 +154,7 @@ describe('every answer', () => {
 });
 
 it('logs the change of an operator who hangs up before the answer', async () => {
-  const logged = deferred<object>();
+  const logged = Promise.withResolvers<object>();
   const info = (fields: object, message: string) =>
     void (message === 'changed by an operator' && logged.resolve(fields));
   const ignore = (): void => {};

@@ -1,7 +1,6 @@
 /** The status page, also under load and failures; and the answers for a full topic. */
 import { describe, expect, it, onTestFinished, vi } from 'vitest';
 import { safeText, size } from '../../src/core/text.ts';
-import { deferred } from '../../src/engine/util/deferred.ts';
 import { type Status, StatusCache, statusText } from '../../src/http/observability/status-page.ts';
 import { Budgets, type BudgetUsage } from '../../src/http/overload/budgets.ts';
 import { limitsFrom } from '../../src/http/overload/sizing.ts';
@@ -101,7 +100,7 @@ describe('a caller of the page', () => {
 
   it('gets busy after two seconds, or at once as the ninth caller', async () => {
     const queue = await memoryQueue();
-    const held = deferred<void>();
+    const held = Promise.withResolvers<void>();
     const busiest = vi.spyOn(queue, 'busiest').mockImplementationOnce(() => held.promise.then(() => []));
     const server = createStatusServer(queue, {});
     const url = await server.listen('127.0.0.1', 0);

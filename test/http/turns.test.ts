@@ -17,7 +17,7 @@ function countTurns(): () => number {
 }
 
 function block(ms: number): void {
-  for (const until = performance.now() + ms; performance.now() < until; );
+  for (const until = performance.now() + ms; performance.now() < until;);
 }
 
 it('a server without keys spreads a burst of costly calls over many turns', async () => {

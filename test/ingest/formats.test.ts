@@ -1,15 +1,15 @@
 /** Any file, cut into chunks and resumed anywhere, gives the records of a reference parser, or a loud refusal. */
 import { execFileSync } from 'node:child_process';
 import { Readable } from 'node:stream';
-import { deflateSync, gzipSync } from 'node:zlib';
+import { deflateSync, gzipSync, zstdCompressSync } from 'node:zlib';
 import { parse } from 'csv-parse/sync';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, onTestFinished, test, vi } from 'vitest';
 import { type Format, RECORD_BYTES } from '../../src/ingest/formats/format.ts';
 import { csv, json, lines, ndjson, payloads } from '../../src/ingest/index.ts';
 import { inline } from '../../src/ingest/messages/inline.ts';
 import { Content } from '../../src/ingest/readers/content.ts';
-import { BAD, chunkSizes, read, readEverywhere, STORAGES, storages, zstdCompressSync } from './support/formats.ts';
+import { BAD, chunkSizes, read, readEverywhere, STORAGES, storages } from './support/formats.ts';
 import { stepsOf } from './support/steps.ts';
 
 /** `FORMAT_RUNS=5000` tries more files. */
@@ -40,7 +40,7 @@ const forAll = <A>(
   check: (value: A, store: (text: string) => Buffer, chunkBytes: number) => Promise<void>,
 ) =>
   fc.assert(
-    fc.asyncProperty(arbitrary, storages, chunkSizes, (value, storage, size) => check(value, STORAGES[storage]!, size)),
+    fc.property(arbitrary, storages, chunkSizes, (value, storage, size) => check(value, STORAGES[storage]!, size)),
     RUNS,
   );
 
@@ -176,7 +176,7 @@ describe('any file, resumed anywhere', () => {
     const cell = fc.oneof(textOf(...'a(/_ÿ€'), textOf(...`a"'\\#,§ \t\n\r€`));
     const tables = fc.array(fc.tuple(cell, cell), { maxLength: 4 });
     return fc.assert(
-      fc.asyncProperty(dialects, tables, chunkSizes, async (dialect, rows, size) => {
+      fc.property(dialects, tables, chunkSizes, async (dialect, rows, size) => {
         const { delimiter, quote, escape: mark = quote, encoding } = dialect;
         const escaped = (character: string): string =>
           (character === quote || character === mark ? mark : '') + character;
@@ -194,11 +194,7 @@ describe('any file, resumed anywhere', () => {
   test('a compressed file that is cut off anywhere gives its first records and a refusal', async () => {
     const all = ['one', 'two', 'three'];
     const text = Buffer.from(`${all.join('\n')}\n`);
-    for (const whole of [
-      gzipSync(text),
-      gzipSync(gzipSync(text)),
-      ...(zstdCompressSync ? [zstdCompressSync(text)] : []),
-    ]) {
+    for (const whole of [gzipSync(text), gzipSync(gzipSync(text)), zstdCompressSync(text)]) {
       for (let length = 4; length < whole.length; length++) {
         const { records, refusal } = await read(lines(), whole.subarray(0, length), null, 7);
         expect([records, refusal]).toEqual([all.slice(0, records.length), expect.stringContaining('damaged')]);
@@ -229,7 +225,7 @@ describe('numbers', () => {
 
   test('any integer and any float keep their value', () =>
     fc.assert(
-      fc.asyncProperty(fc.bigInt(), fc.double({ noNaN: true, noDefaultInfinity: true }), async (integer, float) => {
+      fc.property(fc.bigInt(), fc.double({ noNaN: true, noDefaultInfinity: true }), async (integer, float) => {
         const [first, ...floats] = (
           await read(ndjson(), `${integer}\n${float.toExponential()}\n${float.toExponential(16)}`)
         ).records;
@@ -444,11 +440,9 @@ describe('encodings and compressions', () => {
     expect((await read(lines(), bytes)).records.join('\n')).toBe(`${text}\n${text}`);
   });
 
-  test('zstd is read where Node.js has it, and refused elsewhere', async () => {
+  test('zstd is read', async () => {
     const { records, refusal } = await read(lines({ encoding: 'latin1' }), Buffer.from('28b52ffd200109000061', 'hex'));
-    expect([records, refusal]).toEqual(
-      zstdCompressSync ? [['a'], null] : [[], expect.stringContaining('needs Node.js 22.15')],
-    );
+    expect([records, refusal]).toEqual([['a'], null]);
   });
 
   test.each([

@@ -3,7 +3,6 @@ import { join } from 'node:path';
 import Database from 'better-sqlite3';
 import { describe, expect, onTestFinished, test } from 'vitest';
 import { Client } from '../../src/client/index.ts';
-import { deferred } from '../../src/engine/util/deferred.ts';
 import { files, lines, topic, UnrecoverableError } from '../../src/ingest/index.ts';
 import { sqlite } from '../../src/ingest/sqlite/index.ts';
 import { KINDS } from '../client/support/queue.ts';
@@ -92,7 +91,7 @@ test('an input that cannot be read for a while is tried again from its position'
 
 test('a pipeline that is drained stores what it has read, and the next one goes on at once', async () => {
   const { queue, texts, publish, make, run } = await startWorld();
-  const { promise: isThere, resolve: reached } = deferred<void>();
+  const { promise: isThere, resolve: reached } = Promise.withResolvers<void>();
   await publish('long');
   const first = make({
     messages: named,
@@ -174,7 +173,7 @@ describe('a worker whose last batch comes after the commit of another worker', (
   /** Starts a backfill of one record, whose reader waits for `goOn`. Then the input ends in this state. */
   async function lateWorker(state: 'done' | 'dead') {
     const world = await startWorld();
-    const [started, allowed] = [deferred<void>(), deferred<void>()];
+    const [started, allowed] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
     const reader = counting(state === 'done' ? 1 : 2, (at) => {
       if (at === 1) throw new UnrecoverableError('bad');
       started.resolve();

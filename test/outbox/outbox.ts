@@ -3,7 +3,6 @@ import { randomBytes } from 'node:crypto';
 import { once } from 'node:events';
 import { expect, onTestFinished, test, vi } from 'vitest';
 import type { Client, Task } from '../../src/client/index.ts';
-import { deferred } from '../../src/engine/util/deferred.ts';
 import type { LeasedTask, Queue } from '../../src/index.ts';
 import type { OutboxDatabase } from '../../src/outbox/database.ts';
 import { Outbox } from '../../src/outbox/index.ts';
@@ -228,7 +227,7 @@ export function outboxTests<T>(open: () => Promise<World<T>>): void {
   test('the callbacks of a failed handler store nothing', async () => {
     const { outbox, note, notes } = await start();
     const late: Promise<unknown>[] = [];
-    const { promise: hasFailed, resolve: goOn } = deferred<void>();
+    const { promise: hasFailed, resolve: goOn } = Promise.withResolvers<void>();
     const handler = outbox.once((_, open) => {
       late.push(hasFailed.then(() => note(open, 'late')));
       return Promise.all([note(open, 'early'), ...late, Promise.reject(new Error('no'))]);

@@ -12,7 +12,7 @@ import { serverForTest } from '../http/support/server.ts';
 import { install, type Project, root, run, TSC } from './project.ts';
 
 const EXAMPLE = blocksOf(readPage('docs/crawlee.md')).find(({ file }) => file === 'books.mjs')!.text;
-const CRAWLEE = ['crawlee@3.18.1', '@crawlee/core@3.18.1', '@types/node@20'];
+const CRAWLEE = ['crawlee@3.18.4', '@crawlee/core@3.18.4', '@types/node@26'];
 
 let project: Project;
 

@@ -11,7 +11,7 @@ import { install, type Project, root, run, TSC } from './project.ts';
 let project: Project;
 
 beforeAll(async () => {
-  project = await install(join(root, 'examples/frameworks'), ['@types/node@20']);
+  project = await install(join(root, 'examples/frameworks'), ['@types/node@26']);
   await run(process.execPath, [TSC, '-p', 'nest'], { cwd: project.path });
 });
 afterAll(() => project?.remove());

@@ -26,37 +26,27 @@ beforeAll(async () => {
 });
 afterAll(() => installed?.remove());
 
-/**
- * Fastify accepts releases of light-my-request that do not run on Node 20. Ebbmark depends on an older one, which npm then
- * installs for both.
- */
 test('npm installs it without a warning', () => {
   expect(installed.said).toBe('');
 });
 
-test.each(['22', '24'])(
-  'so does Node.js %s, and it runs the client on SQLite without compiling anything',
-  async (version) => {
-    const { stdout: path } = await run('npx', ['--yes', `node@${version}`, '--print', 'process.execPath']);
-    const { stdout: packages } = await run('npm', ['root', '--global']);
-    const npm = join(packages.trim(), 'npm/bin/npm-cli.js');
-    const cwd = dirname(await write(`node-${version}/package.json`, '{ "private": true }'));
-    const options = ['--prefer-offline', '--ignore-scripts', '--no-audit', '--no-fund'];
-    const { stderr } = await run(path.trim(), [npm, 'install', installed.tarball, ...options], { cwd });
-    expect(stderr).toBe('');
-    const program = `
+test('it runs the client on SQLite without any install script', async () => {
+  const cwd = dirname(await write('no-scripts/package.json', '{ "private": true }'));
+  const options = ['--prefer-offline', '--ignore-scripts', '--no-audit', '--no-fund'];
+  const { stderr } = await run('npm', ['install', installed.tarball, ...options], { cwd });
+  expect(stderr).toBe('');
+  const program = `
     import { Client } from 'ebbmark/client';
     import { openQueue } from 'ebbmark';
     const queue = await openQueue({ store: 'sqlite:tasks.db' });
     const client = new Client(queue);
-    void client.subscriber('mail/*').run(async () => process.version.split('.')[0]);
+    void client.subscriber('mail/*').run(async () => 'sent');
     console.log(await (await client.publisher().publish('mail/welcome', 1)).result());
     await client.drain();
     await queue.stop();`;
-    const { stdout } = await run(path.trim(), ['--input-type=module', '--eval', program], { cwd });
-    expect(stdout).toBe(`v${version}\n`);
-  },
-);
+  const { stdout } = await run(process.execPath, ['--input-type=module', '--eval', program], { cwd });
+  expect(stdout).toBe('sent\n');
+});
 
 /** What publint and are-the-types-wrong say of the tarball: whether each entry point is there, with the right types. */
 test.each([
@@ -242,14 +232,14 @@ describe('an old Node', () => {
   const tooOld = (version: string): string | null =>
     createRequire(join(project, 'program.cjs'))('./node_modules/ebbmark/dist/node-version.cjs').tooOld(version);
   const said = (version: string) =>
-    `ebbmark ${manifest.version} needs Node.js 20.19 or newer, but this is Node.js ${version}. ` +
-    'Install a newer version from https://nodejs.org, or switch to one, for example with: nvm install 22';
+    `ebbmark ${manifest.version} needs Node.js 26 or newer, but this is Node.js ${version}. ` +
+    'Install a newer version from https://nodejs.org, or switch to one, for example with: nvm install 26';
 
-  test.each(['v4.9.1', 'v16.20.2', 'v18.20.8', 'v20.18.3'])('%s is too old', (version) => {
+  test.each(['v4.9.1', 'v20.20.2', 'v25.9.0'])('%s is too old', (version) => {
     expect(tooOld(version)).toBe(said(version.slice(1)));
   });
 
-  test.each(['v20.19.0', 'v20.20.2', 'v21.7.3', 'v22.0.0', 'v24.1.0', 'v26.0.0-pre'])('%s is not', (version) => {
+  test.each(['v26.0.0-pre', 'v26.15.1', 'v100.0.0'])('%s is not', (version) => {
     expect(tooOld(version)).toBeNull();
   });
 

@@ -5,7 +5,6 @@ import { type KeyInput, Keyring, type KeyStore, type StoredKeys } from '../../sr
 import type { KeyRow } from '../../src/core/api-key.ts';
 import { KEY_KEPT_MS, KEYS } from '../../src/core/bounds.ts';
 import { QueueError } from '../../src/core/errors.ts';
-import { deferred } from '../../src/engine/util/deferred.ts';
 import { manualEnvironment } from '../support/manual-environment.ts';
 import { allPages } from '../support/pages.ts';
 
@@ -265,7 +264,7 @@ describe('several servers', () => {
     const { id, key } = await keys.createKey(INPUT);
     await env.advance(REVOKED_BY_MS);
     // Read the store now, but deliver the answer later.
-    const told = deferred<void>();
+    const told = Promise.withResolvers<void>();
     way.carrier = async (run) => {
       const answer = run();
       await told.promise;

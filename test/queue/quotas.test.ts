@@ -174,7 +174,7 @@ describe('a store with a size limit', () => {
     await queue.enqueue('t', { payload: 1, messageId: 'known' });
     const payload = 'x'.repeat(50_000);
     const taken = [];
-    for (let result = codes(await queue.enqueue('t', [{ payload }]))[0]; result === 'in'; ) {
+    for (let result = codes(await queue.enqueue('t', [{ payload }]))[0]; result === 'in';) {
       taken.push(result);
       result = codes(await queue.enqueue('t', [{ payload }]))[0]!;
     }

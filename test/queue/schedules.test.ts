@@ -278,7 +278,7 @@ describe('firings that were missed', () => {
       previous: (before) => times.findLast((time) => time < before) ?? null,
     };
     const found: number[] = [];
-    for (let firedUpTo = 0; ; ) {
+    for (let firedUpTo = 0; ;) {
       const due = dueFirings({ firedUpTo, catchUpMs: 100 }, timetable, 100);
       if (due.times.length === 0) break;
       expect(due.times.length).toBeLessThanOrEqual(20);
@@ -293,7 +293,7 @@ describe('when a pattern fires', () => {
   const times = (pattern: string, timeZone: string, from: string, count: number): string[] => {
     const timetable = timetableOf(pattern, timeZone);
     const found: string[] = [];
-    for (let time: number | null = at(from); found.length < count; ) {
+    for (let time: number | null = at(from); found.length < count;) {
       time = timetable.next(time);
       if (time === null) break;
       found.push(iso(time).replace('.000Z', 'Z'));

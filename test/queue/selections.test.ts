@@ -1,5 +1,5 @@
 /** Compares leases by topic, prefix and priority with a simple reference model, while tasks come and go. */
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { TestQueue } from '../../src/testing/index.ts';
 
@@ -66,7 +66,7 @@ const step = fc.oneof(
 
 test('a lease serves the selected topic that has waited longest, or the highest tier', async () => {
   await fc.assert(
-    fc.asyncProperty(fc.array(step, { maxLength: 80, size: 'max' }), async (steps) => {
+    fc.property(fc.array(step, { maxLength: 80, size: 'max' }), async (steps) => {
       const queue = await TestQueue.start();
       const list = new List();
       // These topics have a short retention, so the wait also deletes their settled tasks.

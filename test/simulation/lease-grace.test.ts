@@ -69,7 +69,7 @@ test.each([
 test('a lease runs out on a store whose commits are always late', () =>
   expectLeaseTo('run out', async ({ loop, running, cassandra }) => {
     cassandra.faults.delay = () => 1_100;
-    for (const end = loop.now + 150_000; loop.now < end; ) await running[0]!.queue.enqueue(TOPIC, { payload: 1 });
+    for (const end = loop.now + 150_000; loop.now < end;) await running[0]!.queue.enqueue(TOPIC, { payload: 1 });
   }));
 
 test('a lease runs out while large payloads go to silent partitions', () =>

@@ -111,7 +111,7 @@ export class Phases {
     await servers.untilHealthy();
     stopCalling();
     // Waits until the servers are idle, so that no abandoned call can pause a topic after `prepareDrain` resumes it.
-    for (let idleSince = loop.now; loop.now - idleSince < MAX_LATENCY_MS; ) {
+    for (let idleSince = loop.now; loop.now - idleSince < MAX_LATENCY_MS;) {
       await loop.sleep(MAX_LATENCY_MS / 5);
       if (!servers.idle) idleSince = loop.now;
     }

@@ -4,7 +4,6 @@ import { shardOf } from '../../src/core/message-keys.ts';
 import { GroupCommit } from '../../src/engine/group-commit.ts';
 import { EngineQueue } from '../../src/engine/queue.ts';
 import { StepScheduler } from '../../src/engine/scheduling/step-scheduler.ts';
-import { deferred } from '../../src/engine/util/deferred.ts';
 import { DatabaseClock } from '../../src/storage/cassandra/database-clock.ts';
 import { CassandraStore } from '../../src/storage/cassandra/store.ts';
 import { TableReader } from '../../src/storage/cassandra/table-reader.ts';
@@ -25,7 +24,7 @@ const { readActive } = CassandraStore.prototype;
 
 /** Holds back the answer to the next read of the active index. @returns a function that delivers it */
 function holdNextRead(): () => void {
-  const { promise, resolve } = deferred<void>();
+  const { promise, resolve } = Promise.withResolvers<void>();
   const spy = vi.spyOn(CassandraStore.prototype, 'readActive');
   spy.mockImplementationOnce(function (this: CassandraStore, ...args) {
     return readActive.apply(this, args).finally(() => promise);
@@ -102,7 +101,7 @@ test('a large payload that is written ahead, while the other owner replaces it',
       await queue.enqueue(topic, { messageId: 'm', onDuplicate: 'replace', payload: letter.repeat(200_000) });
     };
     await replaceBy('a');
-    const [{ writePart }, answer] = [TableWriter.prototype, deferred<void>()];
+    const [{ writePart }, answer] = [TableWriter.prototype, Promise.withResolvers<void>()];
     const spy = vi.spyOn(TableWriter.prototype, 'writePart');
     spy.mockImplementationOnce(function (this: TableWriter, ...args) {
       return writePart.apply(this, args).finally(() => answer.promise);
@@ -123,7 +122,7 @@ test("a read that meets the other owner's deletion of a large payload reports no
     const { id } = await queue.enqueue(topic, { payload: 'x'.repeat(200_000) });
     await servers.stopAll();
     await servers.start(1);
-    const [{ find }, answer] = [TableReader.prototype, deferred<void>()];
+    const [{ find }, answer] = [TableReader.prototype, Promise.withResolvers<void>()];
     const spy = vi.spyOn(TableReader.prototype, 'find');
     spy.mockImplementation(async function (this: TableReader, table, keys) {
       if (table !== 'task') return find.call(this, table, keys);
@@ -142,7 +141,7 @@ test('Q6: a read of a message id whose answer arrives after the return', () =>
   inCluster(CLUSTER, async ({ queue, loop, servers }) => {
     const topic = TOPICS.find((name) => shardOf(name, CLUSTER.shards) === 1)!;
     await fill(queue, [topic]);
-    const [{ read }, answer] = [CassandraStore.prototype, deferred<void>()];
+    const [{ read }, answer] = [CassandraStore.prototype, Promise.withResolvers<void>()];
     const spy = vi.spyOn(CassandraStore.prototype, 'read');
     spy.mockImplementation(function (this: CassandraStore, table, keys) {
       if (table !== 'message') return read.call(this, table, keys);
@@ -161,7 +160,7 @@ test('Q6: a read of message ids that times out during the hand-over, and is repe
   inCluster(CLUSTER, async ({ queue, loop, servers }) => {
     const topics = [0, 1].map((shard) => TOPICS.find((name) => shardOf(name, CLUSTER.shards) === shard)!);
     await fill(queue, topics);
-    const [{ read }, timeOut] = [CassandraStore.prototype, deferred<never>()];
+    const [{ read }, timeOut] = [CassandraStore.prototype, Promise.withResolvers<never>()];
     const spy = vi.spyOn(CassandraStore.prototype, 'read');
     spy.mockImplementation(function (this: CassandraStore, table, keys) {
       return table === 'message' && keys.length > 1 ? timeOut.promise : read.call(this, table, keys);
@@ -185,7 +184,7 @@ test('a settle call whose topic moves between two steps repeats only the reports
     const leaseOne = async () => ({ leaseId: (await queue.lease({ topics: [topic], leaseMs: 600_000 }))[0]!.leaseId });
     await queue.enqueue(topic, Array(2).fill({ payload: 'x'.repeat(2_000) }));
     const release = [await leaseOne(), await leaseOne()];
-    const secondStep = deferred<void>();
+    const secondStep = Promise.withResolvers<void>();
     vi.spyOn(StepScheduler.prototype, 'turn').mockReturnValueOnce(secondStep.promise);
     const settling = queue.settle({ release });
     await loop.sleep(100);

@@ -23,7 +23,7 @@ it.each([
   const made = await server.queue.setSchedule('s', { topic: 't', pattern: '* * * * * *', payload: 1 });
   const end = made.createdAt + LASTS_MS;
   let [firings, kills] = [0, 0];
-  for (let last = 0; last < end; ) {
+  for (let last = 0; last < end;) {
     const [task] = await server.queue.lease({ topics: ['t'], waitMs: 30_000, leaseMs: 60_000 });
     last = Math.max(last, Date.parse(task!.metadata['ebbmark-fired-for']!));
     const isLast = ++firings % KILL_EVERY === 0;

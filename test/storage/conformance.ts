@@ -118,7 +118,7 @@ export function storeConformance(name: string, open: () => Promise<Opened>): voi
       await write(put('checkpoint', logs[0]!, { ...logs[0]!, version: 4, lane: 12 }));
       const listed = async (shard: number, lanes: readonly number[]): Promise<readonly string[]> => {
         const found: string[] = [];
-        for (let from: string | null = 'page '; from?.startsWith('page '); ) {
+        for (let from: string | null = 'page '; from?.startsWith('page ');) {
           const { entries, next }: ActivePage = await store.readActive(shard, lanes, from, 2);
           found.push(...entries.map(({ topic }) => topic).filter((topic) => topic.startsWith('page ')));
           from = next;

@@ -1,5 +1,5 @@
 /** Runs before each test file. */
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { afterAll, afterEach, vi } from 'vitest';
 import { setKnobs } from '../simulation/world/knobs.ts';
 

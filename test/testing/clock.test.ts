@@ -2,7 +2,6 @@
 import { readFile } from 'node:fs/promises';
 import { describe, expect, onTestFinished, vi } from 'vitest';
 import { QueueError } from '../../src/core/errors.ts';
-import { deferred } from '../../src/engine/util/deferred.ts';
 import { payloads, started, test, worker } from './support/testing.ts';
 
 describe('where it begins', () => {
@@ -174,7 +173,7 @@ describe('advance', () => {
 
   test('passes over real work, as time passes over a process that is paused', async ({ queue }) => {
     const lengths: number[] = [];
-    const { promise: released, resolve: release } = deferred<void>();
+    const { promise: released, resolve: release } = Promise.withResolvers<void>();
     worker(queue, 't', async () => {
       const { length } = await readFile(import.meta.filename);
       if (lengths.push(length) === 1) await released;

@@ -50,8 +50,7 @@ export async function executeLease(
  * @returns a function to call when the rows have arrived, or their read has failed
  */
 function countMiss(engine: Engine, topic: string, request: CheckedLease): () => void {
-  const calls = engine.leaseMisses.get(topic) ?? { count: 0 };
-  engine.leaseMisses.set(topic, calls);
+  const calls = engine.leaseMisses.getOrInsertComputed(topic, () => ({ count: 0 }));
   const count = ++calls.count;
   // Starts after the running decision. Ignores errors, because the call that needs the rows will meet them too.
   if (count > 1 && Number.isInteger(Math.log2(count)))

@@ -14,7 +14,6 @@ import { CacheMiss } from '../state/cache-miss.ts';
 import type { Grant } from '../state/task-content.ts';
 import type { Topic } from '../state/topic.ts';
 import { assertRoom, TopicsUnavailableError } from '../unavailable-topics.ts';
-import { deferred } from '../util/deferred.ts';
 import { releaseGrants } from './grants.ts';
 import { allowedIn, lease } from './lease.ts';
 import { executeLease } from './lease-read-ahead.ts';
@@ -254,7 +253,7 @@ interface Wait {
 
 function addWaiter(engine: Engine, caller: Omit<Waiter, 'end'>, ms: number, signal: AbortSignal | undefined): Wait {
   const { waiters } = engine.scheduler;
-  const { promise, resolve, reject } = deferred<void>();
+  const { promise, resolve, reject } = Promise.withResolvers<void>();
   // Avoids an unhandled rejection: `serve` may throw before the call awaits the promise.
   promise.catch(() => {});
   const serve: Waiter['serve'] = () => {

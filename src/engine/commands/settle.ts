@@ -12,7 +12,6 @@ import { backoffMs } from '../../core/backoff.ts';
 import { DELAY_MS, LEASE_MS, ORDERED_LEASE_TASKS, PROGRESS_BYTES, RUN_MS, SETTLE_ITEMS } from '../../core/bounds.ts';
 import { ERROR_CODES, type ErrorCode, invalid, QueueError } from '../../core/errors.ts';
 import { checkFields, hasOnly } from '../../core/fields.ts';
-import { groupBy } from '../../core/group-by.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { type LeaseToken, parseLeaseToken } from '../../core/lease-token.ts';
 import { compareNames, isTopic } from '../../core/names.ts';
@@ -176,7 +175,7 @@ async function settleApart(engine: Engine, items: readonly Item[], results: Resu
   const isPartlyAnswered = unanswered(items).length < items.length;
   if (isNotOwner(error) && isPartlyAnswered) return refuse(items, 'not-owner');
   if (!isUnreadable(error)) throw isPartlyAnswered ? partlyDone(error) : error;
-  const groups = [...groupBy(unanswered(items), groupOf).values()];
+  const groups = [...Map.groupBy(unanswered(items), groupOf).values()];
   const outcomes = await Promise.allSettled(groups.map((group) => settleInSteps(engine, group, results)));
   if (unanswered(items).length === items.length) throw error;
   for (const [at, outcome] of outcomes.entries()) {

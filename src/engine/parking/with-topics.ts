@@ -49,7 +49,7 @@ export async function withAvailableTopics<A>(
   decide: (topics: readonly Topic[]) => A,
   onSkipped: (error: TopicsUnavailableError) => void,
 ): Promise<A> {
-  for (let left = names; ; ) {
+  for (let left = names; ;) {
     try {
       return await withTopics(engine, left, decide, true);
     } catch (error) {

@@ -81,7 +81,7 @@ async function lettersOf(
     read++;
   };
   const readRange = async (from: number, until: number): Promise<void> => {
-    for (let id = from; id < until; ) {
+    for (let id = from; id < until;) {
       const { rows, to } = await loader.readTasks(log, id, Math.min(KNOBS.stepRows, until - id));
       id = to;
       await topicScan.examine(

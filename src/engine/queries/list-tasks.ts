@@ -137,7 +137,7 @@ export function mayHave({ tier, ready, delayed, leased }: Log, state: ListReques
 /** Adds the tasks of one log to a page. @returns where the next page begins; null: the log has ended */
 async function fill(engine: Engine, page: Page, reader: Reader, from: string): Promise<string | null> {
   const isFiltered = page.reason !== undefined || page.text !== '';
-  for (let at: string | null = from; at !== null; ) {
+  for (let at: string | null = from; at !== null;) {
     if (page.readRows >= page.maxRows || page.readBytes >= KNOBS.queryBytes) return at;
     // Ends the page early if other list calls are waiting for memory, so that a long search cannot block them. The
     // first read of this log is exempt.

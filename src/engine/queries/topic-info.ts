@@ -89,7 +89,7 @@ export async function topics(
   if (typeof prefix !== 'string') throw invalid('/prefix', prefix, 'a string', '"crawl/"');
   const found: TopicSummary[] = [];
   for await (const names of activeNames(engine, { begin: prefix, after })) {
-    for (let from = 0; from < names.length && found.length <= limit; ) {
+    for (let from = 0; from < names.length && found.length <= limit;) {
       const some = names.slice(from, from + limit + 1 - found.length);
       found.push(
         ...(await withTopics(engine, some, (topics) => topics.filter(({ isIdle }) => !isIdle).map(summaryOf))),

@@ -82,7 +82,7 @@ export class TopicScan {
   /** Visits the resident active topics whose names start with `begin`, in the order of their names. */
   async each(visit: (topic: Topic) => void, begin = ''): Promise<void> {
     const least = KNOBS.scanSliceTopics;
-    for (let [from, slice] = [begin, least]; ; ) {
+    for (let [from, slice] = [begin, least]; ;) {
       let visited = 0;
       const until = this.#env.monotonic() + MAX_SLICE.ms;
       for (const topic of this.#state.topics.from(from)) {

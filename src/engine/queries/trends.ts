@@ -1,6 +1,5 @@
 /** A trend compares the latest work of a scope (a topic or a prefix) with its work at the same time yesterday. */
 import type { ScopeEvents, Trend, Trends } from '../../api/queue.ts';
-import { groupBy } from '../../core/group-by.ts';
 import { percentile } from '../../core/histogram.ts';
 import { isPrefix } from '../../core/names.ts';
 import type { Engine } from '../engine.ts';
@@ -56,7 +55,7 @@ async function trendsOf(engine: Engine, day: Ring, week: Ring): Promise<Trends> 
     return all;
   };
   const byScope = async ({ steps }: Ring, isWanted: (step: Step) => boolean) =>
-    groupBy(
+    Map.groupBy(
       await flatMapInSteps(steps, ({ startsAt, samples }) =>
         samples.map((sample) => ({ ...sample, startsAt })).filter(isWanted),
       ),

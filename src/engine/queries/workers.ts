@@ -74,9 +74,7 @@ export const workers = (engine: Engine): Promise<WorkerList> =>
     const { scheduler } = engine;
     const found = new Map<string | null, Counted>();
     const of = (name: string | null): Counted => {
-      const worker = found.get(name) ?? { leases: 0, topics: new Set() };
-      found.set(name, worker);
-      return worker;
+      return found.getOrInsertComputed(name, () => ({ leases: 0, topics: new Set() }));
     };
     const best = new TopK<Lease>(LEASES);
     await eachLease(engine, (lease) => {

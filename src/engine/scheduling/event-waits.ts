@@ -2,7 +2,6 @@
  * An event wait is a call that waits for a named event, such as the settlement of a task or the draining of a topic.
  */
 import { type Environment, whenOver } from '../../api/environment.ts';
-import { deferred } from '../util/deferred.ts';
 import { addTo, deleteFrom } from '../util/set-index.ts';
 
 /** Delays a woken call. One event can wake thousands, which must not all run in one turn of the event loop (Q10). */
@@ -51,7 +50,7 @@ export class EventWaits {
       const left = deadline === null ? null : Math.max(0, deadline - this.#env.monotonic());
       if (left === 0 || signal?.aborted || this.#isStopped) return read();
       // The call subscribes before it reads, so it cannot miss an event in between.
-      const { promise, resolve } = deferred<void>();
+      const { promise, resolve } = Promise.withResolvers<void>();
       const waiter: Waiter = { wake: resolve };
       for (const event of events) addTo(this.#waiting, event, waiter);
       const cancel = whenOver(this.#env, left, signal, resolve);

@@ -217,7 +217,7 @@ export class LeaseWaiters {
   serve(isFull: () => boolean): void {
     if (this.#woken.size === 0) return;
     let searchesLeft = KNOBS.searchesPerCommit;
-    for (let tried = -1; tried < this.#tried.size; ) {
+    for (let tried = -1; tried < this.#tried.size;) {
       tried = this.#tried.size;
       const postponed = new Set<Topic>();
       this.#postponed = postponed;
@@ -252,8 +252,7 @@ export class LeaseWaiters {
     const positions = new Map<Set<Waiter>, Iterator<Waiter>>();
     for (const [key, waiters] of this.#wokenByKey) {
       if (isFull()) return;
-      const position = positions.get(waiters) ?? waiters.values();
-      positions.set(waiters, position);
+      const position = positions.getOrInsertComputed(waiters, () => waiters.values());
       const next = position.next();
       if (next.done) continue;
       // Moves the key to the back of the map, where this loop meets it again.
@@ -276,9 +275,9 @@ export class LeaseWaiters {
   }
 
   #tiersAskedBy(group: Group): number {
-    const tiers = this.#askedTiers.get(group) ?? [...group].reduce((all, waiter) => all | tiersOf(waiter), 0);
-    this.#askedTiers.set(group, tiers);
-    return tiers;
+    return this.#askedTiers.getOrInsertComputed(group, () =>
+      [...group].reduce((all, waiter) => all | tiersOf(waiter), 0),
+    );
   }
 
   /** Returns the groups that select a topic, except those that `#exhausted` has marked for all of `bits`. */

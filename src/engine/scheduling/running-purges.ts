@@ -28,7 +28,7 @@ export class RunningPurges {
     select: (batch: readonly string[]) => Promise<readonly string[]>,
     purge: (topic: string) => Promise<void>,
   ): Promise<void> {
-    for (let from = 0; from < names.length; ) {
+    for (let from = 0; from < names.length;) {
       const batch = names.slice(from, from + Math.max(1, KNOBS.indexPageTopics - this.#topics));
       from += batch.length;
       this.#topics += batch.length;

@@ -4,7 +4,6 @@
  */
 import type { Environment } from '../../api/environment.ts';
 import { isOverdue } from '../scanner-messages.ts';
-import { deferred } from '../util/deferred.ts';
 import type { SystemTimer } from './timer-queue.ts';
 
 interface Sleeper {
@@ -22,7 +21,7 @@ export class SleepingServices implements SystemTimer {
   }
 
   async sleep(ms: number): Promise<void> {
-    const { promise, resolve: wake } = deferred<void>();
+    const { promise, resolve: wake } = Promise.withResolvers<void>();
     const cancel = this.#env.timer(ms, wake);
     const sleeper = { until: this.#env.monotonic() + ms, wake };
     this.#sleepers.add(sleeper);

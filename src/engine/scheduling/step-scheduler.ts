@@ -91,7 +91,7 @@ export class StepScheduler {
   async #run(): Promise<void> {
     this.#isRunning = true;
     const env = this.#env;
-    for (let callsMs = 0; this.#waiting > 0; ) {
+    for (let callsMs = 0; this.#waiting > 0;) {
       const begunAt = env.monotonic();
       await this.#slice(Math.min(SLICE_MS.max, Math.max(this.sliceMs, callsMs / 2)));
       // Waits two turns of the event loop, in which the slice's changes are committed and answered. That time must not

@@ -15,8 +15,7 @@ export async function promoteDelayed(engine: Engine, topic: string): Promise<boo
   // While a tenant (an API key with prefixes) is active, lets waiting calls run before each page (Q10).
   if (engine.env.isTenantActive?.()) await engine.steps.turn(topic);
   if (!engine.state.topics.has(topic)) return false;
-  const run = runs.get(topic) ?? { nextAt: Number.POSITIVE_INFINITY, cursor: null };
-  runs.set(topic, run);
+  const run = runs.getOrInsertComputed(topic, () => ({ nextAt: Number.POSITIVE_INFINITY, cursor: null }));
   let next = null;
   try {
     next = await promotePage(engine, topic, run);

@@ -12,7 +12,6 @@
 import { KNOBS } from '../../core/knobs.ts';
 import { type Change, type Store, StoreUnavailableError } from '../../storage/store.ts';
 import { contentBytes, type Task, type TaskRow } from '../../storage/tables.ts';
-import { type Deferred, deferred } from '../util/deferred.ts';
 import { CacheMiss, type WriteRequest } from './cache-miss.ts';
 
 /**
@@ -25,7 +24,7 @@ const MAX_WAIT_MS = 10_000;
 interface Pending {
   /** The logs to which the call appends tasks. */
   readonly logs: ReadonlySet<string>;
-  readonly ended: Deferred<void>;
+  readonly ended: PromiseWithResolvers<void>;
   /** When the call began to wait, in monotonic time. */
   readonly since: number;
   /** Frees the content that the call has written ahead. Null: no write has started. A call starts at most one. */
@@ -93,7 +92,7 @@ export class ContentWriteAhead {
   #register(call: object, changes: readonly Change[]): Pending {
     const pending: Pending = {
       logs: logsWithNewTasks(changes),
-      ended: deferred(),
+      ended: Promise.withResolvers(),
       since: this.#monotonic(),
       release: null,
     };

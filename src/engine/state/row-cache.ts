@@ -164,7 +164,7 @@ export class RowCache {
   /** Evicts the oldest clean rows until the cache is within its budget, or the next row is pinned. */
   evict(): void {
     const pinnedFrom = this.oldestPin?.writes ?? Number.POSITIVE_INFINITY;
-    for (let cached = this.#order.oldest; cached !== null && this.#bytes > this.maxBytes; ) {
+    for (let cached = this.#order.oldest; cached !== null && this.#bytes > this.maxBytes;) {
       const { newer } = cached;
       if (!cached.isDirty && cached.sequence >= pinnedFrom) return;
       if (!cached.isDirty) this.#delete(cached);

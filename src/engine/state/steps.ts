@@ -89,7 +89,7 @@ export function* inSteps<T>(
   bytesOf: (item: T) => number,
   limits: StepLimits = fullStep(),
 ): Generator<readonly T[]> {
-  for (let from = 0; from < items.length; ) {
+  for (let from = 0; from < items.length;) {
     const step = withinBytes(items.slice(from, from + limits.rows), bytesOf, limits.bytes);
     from += step.length;
     yield step;
@@ -105,7 +105,7 @@ export function* stepsOf(log: Log, limits: StepLimits): Generator<readonly KeyOf
   const { topic, tier, scanCursor, nextId } = log;
   const keyOf = (id: number): KeyOf<'task'> => ({ topic: topic.name, tier, id });
   for (const ids of inSteps([...(log.open ?? [])], (id) => largeBytesAt(log, id), limits)) yield ids.map(keyOf);
-  for (let from = scanCursor; from < nextId; ) {
+  for (let from = scanCursor; from < nextId;) {
     const length = Math.min(stepSize(log, from, limits), nextId - from);
     yield Array.from({ length }, (_, index) => keyOf(from + index));
     from += length;

@@ -90,7 +90,7 @@ export class RankSearch<T extends Named> {
    * each match's `inner` subtree unchecked: those names lie between two matches, so they match too.
    */
   #addEdge(from: Node<T> | null, prefix: string, outer: 'left' | 'right', inner: 'left' | 'right'): void {
-    for (let node = from; node !== null; ) {
+    for (let node = from; node !== null;) {
       const isInside = node.item.name.startsWith(prefix);
       if (isInside) {
         this.add(node.item, node.rank);

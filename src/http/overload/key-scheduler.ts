@@ -267,7 +267,7 @@ export class KeyScheduler {
     // A server without API keys queues calls only when the event loop is busy. So it yields first, to let Node accept
     // new connections.
     if (!this.#requiresKeys) await restAfter(EVENT_LOOP, ALONE_SLICE_MS);
-    for (let hasServed = true; hasServed && this.#backlogged.size > 0; ) {
+    for (let hasServed = true; hasServed && this.#backlogged.size > 0;) {
       await nextTurn(EVENT_LOOP);
       this.#sweep();
       hasServed = false;

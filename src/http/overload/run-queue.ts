@@ -1,6 +1,6 @@
 /**
  * Measures how long this thread has waited for a processor, so that the key scheduler does not charge an API key for
- * other processes or threads. Node 20 reports processor time only for the whole process.
+ * other processes or threads. `process.threadCpuUsage` is too coarse for that: it advances in ticks of about 4 ms.
  */
 import { openSync, readSync } from 'node:fs';
 

@@ -1,6 +1,6 @@
 /**
- * A bounded request limits the pieces in which its body arrives (Q10). Node makes a Buffer for each HTTP chunk and each
- * TCP read. So a body in pieces of one byte would take 200 times its size in memory, and seconds to read or discard.
+ * A bounded request limits the pieces in which its body arrives (Q10). Node makes a Buffer for each TCP read. So a body
+ * in pieces of one byte would take 200 times its size in memory, and seconds to read or discard.
  */
 import { IncomingMessage } from 'node:http';
 import { QueueError } from '../../core/errors.ts';

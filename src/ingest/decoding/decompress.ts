@@ -157,17 +157,11 @@ export const isZstd = (head: Buffer): boolean =>
 
 /** Reads all frames of a zstd file (RFC 8878). */
 export async function* unzstd(source: ByteReader): AsyncGenerator<Buffer, void> {
-  const { createZstdDecompress } = zlib as { createZstdDecompress?: (options: object) => zlib.InflateRaw };
-  if (createZstdDecompress === undefined) {
-    throw new UnrecoverableError(
-      `The data is compressed with zstd, which needs Node.js 22.15; this is ${process.version}.`,
-    );
-  }
   for (let head = await source.peek(4); head.length > 0; head = await source.peek(4)) {
     if (!isZstd(head)) throw damaged('zstd', 'other data follows it');
     if (head.readUInt32LE() === ZSTD_FRAME) {
       const frame = zstdFrame(source);
-      yield* decode('zstd', createZstdDecompress({ chunkSize: CHUNK_BYTES }), frame);
+      yield* decode('zstd', zlib.createZstdDecompress({ chunkSize: CHUNK_BYTES }), frame);
       continue;
     }
     let left = (await takeAll(source, 8, 'zstd')).readUInt32LE(4);
@@ -183,7 +177,7 @@ async function* zstdFrame(source: ByteReader): AsyncGenerator<Buffer, void> {
   const sizeBytes = [hasWindow ? 0 : 1, 2, 4, 8][flags >> 6]!;
   const dictionaryBytes = [0, 1, 2, 4][flags & 3]!;
   yield Buffer.concat([start, await takeAll(source, Number(hasWindow) + dictionaryBytes + sizeBytes, 'zstd')]);
-  for (let isLast = false; !isLast; ) {
+  for (let isLast = false; !isLast;) {
     const header = await takeAll(source, 3, 'zstd');
     const bits = header.readUIntLE(0, 3);
     isLast = (bits & 1) === 1;

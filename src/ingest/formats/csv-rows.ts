@@ -170,7 +170,7 @@ const ANY_LENGTH = {
 function endOfComments(bytes: Buffer, { comment, encoding, trim, delimiter }: Dialect): number {
   if (!comment) return 0;
   const prefix = Buffer.from(comment, encoding);
-  for (let at = 0; ; ) {
+  for (let at = 0; ;) {
     const lineStart = at;
     while (trim && (bytes[at] === SPACE || bytes[at] === TAB) && bytes[at] !== delimiter.charCodeAt(0)) at++;
     if (!prefix.equals(bytes.subarray(at, at + prefix.length))) return lineStart;

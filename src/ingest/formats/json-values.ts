@@ -1,7 +1,7 @@
 /** Parses JSON without rounding its numbers. */
 import { getHeapStatistics } from 'node:v8';
 import { invalid, show, textOfError } from '../../core/errors.ts';
-import { endOfString, findInexactNumber, isInteger, keepsDigits, numbersIn } from '../../core/json-numbers.ts';
+import { endOfString, findInexactNumber, isInteger, keepsDigits } from '../../core/json-numbers.ts';
 import { BadRecord } from './format.ts';
 
 export interface NumberOptions {
@@ -13,9 +13,6 @@ export interface NumberOptions {
   readonly parseNumber?: (text: string) => unknown;
 }
 
-const NUMBER = /[\d.eE+-]+/y;
-/** `withIndexes` joins its text pieces in groups of this size. Millions of separate pieces would waste memory. */
-const PIECES = 4_096;
 /** Longer integers stay strings, because converting text to a bigint takes more than linear time. */
 const BIGINT_DIGITS = 1_000;
 /**
@@ -51,14 +48,9 @@ export function jsonParser({ parseNumber }: NumberOptions): (json: string) => un
     checkValueCount(json);
     try {
       if (parseNumber === undefined && !hasUnsafeNumber(json)) return JSON.parse(json);
-      // Validates the original text first, because `withIndexes` would replace a malformed number with a valid one.
-      JSON.parse(json);
-      // Node 20 gives a reviver no source text. So each number is replaced by its offset in `json`, and reread there.
-      return JSON.parse(withIndexes(json), (_, value: unknown) => {
-        if (typeof value !== 'number') return value;
-        NUMBER.lastIndex = value;
-        return convert(NUMBER.exec(json)![0]);
-      });
+      return JSON.parse(json, (_, value: unknown, context?: { readonly source: string }) =>
+        typeof value === 'number' ? convert(context!.source) : value,
+      );
     } catch (error) {
       const hint = /after JSON/.test(textOfError(error)) ? '; the format json reads values without line ends' : '';
       throw new BadRecord(`${textOfError(error)}: ${show(json.slice(0, 100))}${hint}`);
@@ -85,14 +77,3 @@ export function checkValueCount(json: string): void {
 }
 
 const hasUnsafeNumber = (json: string): boolean => findInexactNumber(json, isSafe) !== null;
-
-/** Replaces each number in valid JSON with its index in the text. */
-function withIndexes(json: string): string {
-  let [text, from] = ['', 0];
-  const pieces: (string | number)[] = [];
-  for (const { number, at } of numbersIn(json)) {
-    if (pieces.push(json.slice(from, at), at) >= PIECES) text += pieces.splice(0).join('');
-    from = at + number.length;
-  }
-  return text + pieces.join('') + json.slice(from);
-}

@@ -29,7 +29,7 @@ export function files<R>(options: ReaderOptions<R>): Reader<R> {
 async function* chunksOf(uri: string, from: number, version: string): AsyncGenerator<Buffer, void> {
   const file = await open(pathOf(uri)).catch(explain(uri));
   try {
-    for (let at = from; ; ) {
+    for (let at = from; ;) {
       const { buffer, bytesRead } = await file.read(Buffer.allocUnsafe(READ_BYTES), 0, READ_BYTES, at);
       // Fails if the file has changed, because a file that is still being written may end in the middle of a record.
       if (versionOf(await file.stat()) !== version)

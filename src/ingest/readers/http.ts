@@ -26,7 +26,7 @@ const MAX_REDIRECTS = 5;
  */
 export function http<R>(options: HttpOptions<R>): Reader<R> {
   checkFields(options, '', 'options of http', new Set([...READER_OPTIONS, 'headers']), '{"format": ndjson()}');
-  const dispatcher = new Agent();
+  const dispatcher = new Agent({ allowH2: false });
   return readerOf(options, ({ uri }, signal) => async (offset, tag) => {
     if (!/^https?:/i.test(uri) || !URL.canParse(uri)) {
       throw new UnrecoverableError(`${uri} is not an http address; for example: https://example.org/a.csv`);

@@ -13,7 +13,6 @@
 
 import { ORDERED_TIER } from '../../core/bounds.ts';
 import { FairSemaphore } from '../../core/fair-semaphore.ts';
-import { groupBy } from '../../core/group-by.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { bucketOf, shardOf } from '../../core/message-keys.ts';
 import {
@@ -92,7 +91,7 @@ export class IndexTables {
     this.#writers = Array.from({ length: shards }, (_, shard) => {
       const send = (batch: readonly Mutation[]) => slots.run(`${shard}`, () => database.write(batch));
       const writeAll = async (mutations: readonly Mutation[]) =>
-        new Map(Array.from(groupBy(mutations, partitionOf), ([partition, batch]) => [partition, send(batch)]));
+        new Map(Array.from(Map.groupBy(mutations, partitionOf), ([partition, batch]) => [partition, send(batch)]));
       return batched(runtime, KNOBS.batchRows, writeAll);
     });
   }
@@ -124,7 +123,7 @@ export class IndexTables {
   async missing(logs: readonly CheckpointRow[]): Promise<readonly CheckpointRow[]> {
     const missing: CheckpointRow[] = [];
     const listed = logs.filter(({ lane }) => lane !== null);
-    for (const [, group] of groupBy(listed, ({ topic, lane }) => `${shardOf(topic, this.#shards)}/${lane}`)) {
+    for (const [, group] of Map.groupBy(listed, ({ topic, lane }) => `${shardOf(topic, this.#shards)}/${lane}`)) {
       const shard = shardOf(group[0]!.topic, this.#shards);
       const key = { shard, lane: group[0]!.lane, topic: [...new Set(group.map(({ topic }) => topic))] };
       const rows = (await this.#breaker.read({ table: ACTIVE, key })).filter(({ listedAt }) => listedAt !== MARKER);

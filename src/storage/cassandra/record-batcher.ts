@@ -163,7 +163,7 @@ export class RecordBatcher {
         (error: unknown) => left.set(write, error),
       );
     const ended = Promise.all(writes.map(run));
-    for (let before = Number.POSITIVE_INFINITY; left.size > 0 && left.size < before; ) {
+    for (let before = Number.POSITIVE_INFINITY; left.size > 0 && left.size < before;) {
       before = left.size;
       await within(this.#runtime, idleMs, ended, []);
     }

@@ -203,7 +203,7 @@ export function isWithin({ tier, from, to }: TrimmedRange, { table, key }: Pick<
 /** Splits a range at segment boundaries, because each segment is a partition. */
 export function bySegment({ topic, tier, from, to }: TrimmedRange): readonly TrimmedRange[] {
   const ranges: TrimmedRange[] = [];
-  for (let start = from; start < to; ) {
+  for (let start = from; start < to;) {
     const end = Math.min(to, (Math.floor(start / KNOBS.segmentSize) + 1) * KNOBS.segmentSize);
     ranges.push({ topic, tier, from: start, to: end });
     start = end;

@@ -15,7 +15,6 @@
 
 import { isDeepStrictEqual } from 'node:util';
 import { FairSemaphore } from '../../core/fair-semaphore.ts';
-import { groupBy } from '../../core/group-by.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { within } from '../../core/runtime.ts';
 import { replayPartBytes } from './buffer-limits.ts';
@@ -242,11 +241,11 @@ export class ShardTable {
       replays[index] = replays[index]!.then(() => this.#writer.writeAll(writes));
       void replays[index].catch(() => failed.add(index)).then(() => memory.release(bytes));
     };
-    for (const unread = [...heads]; unread.length > 0; ) {
+    for (const unread = [...heads]; unread.length > 0;) {
       await memory.reserve('', 0);
       if (failed.size === shards.length) break;
       const all = await readRecords(this.#keyspace, shards[0]!.owner!, unread);
-      const byShard = groupBy(all, (write) => {
+      const byShard = Map.groupBy(all, (write) => {
         const shard = shardOfWrite(write, this.#keyspace.shards);
         return write.time < (sinceOf.get(shard) ?? 0) ? null : shard;
       });

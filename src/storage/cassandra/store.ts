@@ -187,7 +187,7 @@ export class CassandraStore implements AuditableStore {
     return this.#readContent('task', [{ topic }], async () => {
       const segments: RangeRead[] = [];
       const found = () => segments.flatMap((segment) => segment.rows());
-      for (let next = id; ; ) {
+      for (let next = id; ;) {
         const rows = found();
         if (rows.length >= limit) return rows.slice(0, limit);
         if (segments.at(-1)?.isEnd ?? true) {

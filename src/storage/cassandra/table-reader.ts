@@ -171,7 +171,7 @@ export class TableReader {
     columns?: readonly string[],
   ): AsyncGenerator<readonly Cells[]> {
     const query = { table, limit, pageRows: limit, ...(columns && { columns }) };
-    for (let last = after; ; ) {
+    for (let last = after; ;) {
       const key = last && Object.fromEntries(table.partition.map((column) => [column, last![column]!]));
       const from = last && table.clustering.map((column) => last![column]!);
       let page = key === null ? [] : await this.#breaker.readRange({ ...query, key, from, isInclusive: false });

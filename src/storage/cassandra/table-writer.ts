@@ -10,7 +10,6 @@
 
 import pMap from 'p-map';
 import { FairSemaphore } from '../../core/fair-semaphore.ts';
-import { groupBy } from '../../core/group-by.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { piecesOf } from '../pieces.ts';
 import { StoreUnavailableError, type TrimmedRange } from '../store.ts';
@@ -156,7 +155,7 @@ export class TableWriter {
 
   /** Writes rows of one shard, in any number of partitions. Retries a partition while its writes make progress. */
   async writeAll(writes: readonly Write[]): Promise<void> {
-    const partitions = groupBy(writes, (write) =>
+    const partitions = Map.groupBy(writes, (write) =>
       write.kind === 'trimmed' ? partitionName('task', idOf(write.range)) : partitionName(write.table, write.cells),
     );
     // Limits concurrent writes, because each takes `WRITE_BYTES`, and a journal can name 100,000 partitions (Q10). Each

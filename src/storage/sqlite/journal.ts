@@ -211,7 +211,7 @@ export class Journal {
 
   #recordOf(updates: readonly RowChange[]): string {
     const record: JournalRecord = {};
-    for (let at = 0; at < updates.length; ) {
+    for (let at = 0; at < updates.length;) {
       const { shape, values, count } = this.#tableOf(updates[at]!.table).updateAt(updates, at);
       record[shape] ??= [];
       record[shape].push(values);

@@ -21,7 +21,6 @@ import {
 import { dirname, resolve } from 'node:path';
 import Database from 'better-sqlite3';
 import { type Migration, StoreMissingError, StoreUnavailableError } from '../store.ts';
-import { checkDriver } from './driver.ts';
 import { inUse, isBusy, sqliteCode, storeError } from './driver-errors.ts';
 import { createTables, SCHEMA } from './format.ts';
 import { checkContents, checkHeader, damaged } from './inspect.ts';
@@ -65,7 +64,6 @@ const openInThread = new Set<string>();
  * @throws StoreMissingError if the file is missing, and `mayCreate` is false
  */
 export function openFile(path: string, mayCreate = true): OpenFile {
-  checkDriver();
   if (path === ':memory:') {
     const db = new Database(path);
     configure(db);

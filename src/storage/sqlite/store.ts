@@ -314,7 +314,7 @@ export class SqliteStore implements AuditableStore, Writes {
       else others.push(change.table === 'content' ? this.#ofContent(change) : change);
     }
     for (const rows of [others, messages]) {
-      for (let at = 0; at < rows.length; ) at += this.#tables[rows[at]!.table].write(rows, at, this.#expiredUpTo);
+      for (let at = 0; at < rows.length;) at += this.#tables[rows[at]!.table].write(rows, at, this.#expiredUpTo);
     }
     for (const range of trimmed) this.#deletes.trim(range);
     if (messages.length > 0) this.#deletes.expireMessages(now, messages.length + EXTRA_EXPIRIES);
@@ -441,7 +441,7 @@ export class SqliteStore implements AuditableStore, Writes {
 
   /** Deletes all expired message ids and receipts, because an idle store has no commits that would delete them. */
   async #expireAll(): Promise<void> {
-    for (let isMore = true; isMore; ) {
+    for (let isMore = true; isMore;) {
       await this.whenIdle(() => {
         const now = this.#expiryTime();
         isMore =

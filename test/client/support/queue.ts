@@ -11,7 +11,6 @@ import {
   type Task,
   type Topics,
 } from '../../../src/client/index.ts';
-import { deferred } from '../../../src/engine/util/deferred.ts';
 import type { Queue, TaskInfo } from '../../../src/index.ts';
 import { eventually, serverForTest } from '../../http/support/server.ts';
 import { memoryQueue } from '../../support/memory-queue.ts';
@@ -84,7 +83,7 @@ export async function startTapped(calls: (queue: Queue) => Partial<Backend>, opt
 
 /** Returns a handler that runs until the test calls `finish` with its result. `begun` resolves with the first task. */
 export function heldHandler() {
-  const [begun, finished] = [deferred<Task>(), deferred<unknown>()];
+  const [begun, finished] = [Promise.withResolvers<Task>(), Promise.withResolvers<unknown>()];
   const handler = (task: Task) => {
     begun.resolve(task);
     return finished.promise;

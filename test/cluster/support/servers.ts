@@ -8,7 +8,6 @@ import { type PeerRequest, type PeerResponse, PeerUnreachableError } from '../..
 import { ClusterQueue } from '../../../src/cluster/queue.ts';
 import { ROLES } from '../../../src/core/api-key.ts';
 import { shardOf } from '../../../src/core/message-keys.ts';
-import { deferred } from '../../../src/engine/util/deferred.ts';
 import { createServer, type ServerOptions } from '../../../src/http/server.ts';
 import { systemRuntime } from '../../../src/storage/cassandra/cql/system-runtime.ts';
 import { startKeyspace } from '../../../src/storage/cassandra/keyspace.ts';
@@ -85,7 +84,7 @@ export async function startServers(count: number, options: ServerOptions = {}) {
 
     /** Holds back the reads of a topic's message ids, until `release` or the end of the test. */
     holdMessageIds(topic: string) {
-      const { promise, resolve: release } = deferred<void>();
+      const { promise, resolve: release } = Promise.withResolvers<void>();
       onTestFinished(() => release());
       const held = { reads: 0, release };
       gate = ({ table, key }) => {

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, it } from 'vitest';
 import type { JsonValue } from '../../../src/api/queue.ts';
 import { s3Notification } from '../../../src/ingest/messages/s3-notification.ts';
@@ -83,8 +83,8 @@ it('takes bytes and JSON values, as topics have them', () => {
   expect(s3Notification({ payload: new TextEncoder().encode(JSON.stringify(message)) }).inputs).toHaveLength(1);
 });
 
-it('finds any key again, in any envelope', () => {
-  fc.assert(
+it('finds any key again, in any envelope', async () => {
+  await fc.assert(
     fc.property(keys, fc.nat(2), (key, envelopes) => {
       const plain = { Records: [record({ object: { key: encoded(key) } })] };
       for (let message of [plain, inEventBridge(key)]) {
@@ -135,12 +135,12 @@ it.each([
   expect(read(message)).toEqual({ inputs: [], malformed: expect.stringContaining('for example: ') });
 });
 
-it('finds the good records beside malformed ones', () => {
+it('finds the good records beside malformed ones', async () => {
   const bad = fc
     .oneof(fc.jsonValue(), fc.constant(record({ eventName: 'Unknown' })))
     .map((value) => ({ value, uri: null }));
   const good = keys.map((key) => ({ value: record({ object: { key: encoded(key) } }), uri: `s3://uploads/${key}` }));
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(fc.oneof(good, bad), { minLength: 1 }), (parts) => {
       const contents = read({ Records: parts.map(({ value }) => value as JsonValue) });
       expect(uris(contents)).toEqual(parts.flatMap(({ uri }) => uri ?? []));
@@ -149,9 +149,9 @@ it('finds the good records beside malformed ones', () => {
   );
 });
 
-it('throws at nothing, and lets nothing go without a word', () => {
+it('throws at nothing, and lets nothing go without a word', async () => {
   const anything = fc.oneof(fc.string(), fc.json(), fc.uint8Array(), fc.jsonValue() as fc.Arbitrary<JsonValue>);
-  fc.assert(
+  await fc.assert(
     fc.property(anything, (payload) => {
       const { inputs, discarded, malformed } = s3Notification({ payload });
       expect(inputs.length > 0 || discarded !== undefined || malformed !== undefined).toBe(true);

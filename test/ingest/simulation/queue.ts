@@ -92,7 +92,7 @@ export class SimulatedQueue {
     };
     return {
       receive: async (max, deadlineMs, signal) => {
-        for (const until = this.#time.now + POLL_MS; ; ) {
+        for (const until = this.#time.now + POLL_MS; ;) {
           const messages = await call(() => this.#receive(host, max, deadlineMs), this.faults.lostReceive);
           if (messages.length > 0 || signal.aborted || this.#time.now >= until) return messages;
           await this.#mayBeThere(host, until, signal);

@@ -137,7 +137,7 @@ export async function simulate(seed: number): Promise<Simulated> {
         async *read(input, from) {
           const { records, bad, isReplaced } = contents.get(input.source as string)!;
           if (from === null) mayFreeze(host);
-          for (let at = Number(from ?? 0); at < records.length; ) {
+          for (let at = Number(from ?? 0); at < records.length;) {
             await new Promise<void>((resolve) => void host.run(random.next() * 2_000, resolve));
             if (isReplaced || contents.get(input.source as string)!.isReplaced) {
               throw new UnrecoverableError('the object has changed');

@@ -1,7 +1,7 @@
 /** Reads bytes with a format, cut into chunks and resumed at positions. */
 import { Readable } from 'node:stream';
-import zlib from 'node:zlib';
-import fc from 'fast-check';
+import { gzipSync, zstdCompressSync } from 'node:zlib';
+import * as fc from 'fast-check';
 import { expect } from 'vitest';
 import { UnrecoverableError } from '../../../src/client/errors.ts';
 import type { Format } from '../../../src/ingest/formats/format.ts';
@@ -69,10 +69,6 @@ export async function readEverywhere(format: Format<unknown>, data: Buffer | str
 
 export const chunkSizes = fc.integer({ min: 1, max: 40 });
 
-const { gzipSync } = zlib;
-/** Undefined before Node.js 22.15. */
-export const { zstdCompressSync } = zlib as { zstdCompressSync?: (bytes: Buffer) => Buffer };
-
 const halves = (bytes: Buffer): readonly Buffer[] => [
   bytes.subarray(0, bytes.length >> 1),
   bytes.subarray(bytes.length >> 1),
@@ -91,12 +87,10 @@ export const STORAGES: Readonly<Record<string, (text: string) => Buffer>> = {
   'padded gzip members': (text) =>
     Buffer.concat(halves(Buffer.from(text)).flatMap((half) => [gzipSync(half), Buffer.from('\0\0\r\n\0')])),
   'double gzip': (text) => gzipSync(Buffer.concat(halves(Buffer.from(text)).map((half) => gzipSync(half)))),
-  ...(zstdCompressSync && {
-    'zstd frames': (text: string) => {
-      const skippable = Buffer.from('502a4d1802000000ffff', 'hex');
-      return Buffer.concat(halves(Buffer.from(text)).flatMap((half) => [skippable, zstdCompressSync(half)]));
-    },
-  }),
+  'zstd frames': (text: string) => {
+    const skippable = Buffer.from('502a4d1802000000ffff', 'hex');
+    return Buffer.concat(halves(Buffer.from(text)).flatMap((half) => [skippable, zstdCompressSync(half)]));
+  },
 };
 
 export const storages = fc.constantFrom(...Object.keys(STORAGES));

@@ -109,7 +109,7 @@ export class Client<W extends ActorWorld = ActorWorld> {
   list(topic: string, state: TaskState | null) {
     return this.call('list', { topic, state }, async (queue) => {
       const tasks: TaskInfo[] = [];
-      for (let after: string | undefined; ; ) {
+      for (let after: string | undefined; ;) {
         const page = await queue.tasks(topic, {
           limit: this.world.quiet ? 200 : 20,
           ...(state === null ? {} : { state }),

@@ -14,7 +14,7 @@ export class Producer extends Client {
   #sequence = 0;
 
   async run(tasks: number): Promise<void> {
-    for (let sent = 0; sent < tasks && !this.world.quiet; ) {
+    for (let sent = 0; sent < tasks && !this.world.quiet;) {
       if (!this.world.scenario.saturated) await this.pause(60);
       const drawn = Number(this.random.weighted({ '1': 5, '2': 2, '5': 2, '20': 1 }));
       const count = Math.min(tasks - sent, drawn * this.world.scenario.batchFactor);

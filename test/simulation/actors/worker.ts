@@ -170,7 +170,7 @@ export class Squatter extends Worker {
         continue;
       }
       // `SQUATS_MS` ignores `timeScale`, because hours of extensions would take too many simulation steps.
-      for (let until = this.world.loop.now + SQUATS_MS; this.world.loop.now < until && !this.world.quiet; ) {
+      for (let until = this.world.loop.now + SQUATS_MS; this.world.loop.now < until && !this.world.quiet;) {
         await this.sleep(squatEveryMs);
         const extended = await this.settle({ extend: [{ leaseId: task.leaseId, leaseMs }] });
         if (extended.kind === 'ok' && !extended.value.extend[0]!.ok) break;

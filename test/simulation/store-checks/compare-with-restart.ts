@@ -68,7 +68,7 @@ function codeOf(error: unknown): string {
 async function tasksOf(queue: Queue, topic: string): Promise<readonly (readonly [string, TaskInfo | string])[]> {
   const tasks: TaskInfo[] = [];
   // Reads all pages, because the two servers may end a page at different tasks.
-  for (let after: string | undefined = ''; after !== undefined; ) {
+  for (let after: string | undefined = ''; after !== undefined;) {
     const page: TaskPage = await queue
       .tasks(topic, { limit: 1_000, ...(after && { after }) })
       .catch((error: unknown) => (codeOf(error) === 'topic-not-found' ? { tasks: [] } : Promise.reject(error)));

@@ -151,7 +151,7 @@ export class MemoryDatabase {
     const { table, pageRows = this.#limits.pageRows, columns = table.columns.map(([name]) => name) } = query;
     let [page, left, tombstones] = [[] as Cells[], limit, 0];
     for (let slice of slices) {
-      for (let isFull = true; isFull; ) {
+      for (let isFull = true; isFull;) {
         const name = nameOf(table, slice.key);
         const partition = this.#partitionsOf(table).get(name);
         this.#checkQuorum(partition?.token ?? tokenOf(name));

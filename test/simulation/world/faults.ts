@@ -48,13 +48,7 @@ export const NO_FAULTS: FaultRates = {
 export type FaultCounts = Record<string, number>;
 
 type Fault =
-  | 'none'
-  | 'crash-before'
-  | 'crash-after'
-  | 'unavailable'
-  | 'unknown-before'
-  | 'unknown-after'
-  | 'unknown-later';
+  'none' | 'crash-before' | 'crash-after' | 'unavailable' | 'unknown-before' | 'unknown-after' | 'unknown-later';
 
 /** Records a line for `--trace`. The argument is a function, so that untraced runs do not format lines. */
 export type Trace = (line: () => string) => void;

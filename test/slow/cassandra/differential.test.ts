@@ -108,7 +108,7 @@ describe.skipIf(database === null)('the database in memory agrees with Cassandra
     const [real, modelled] = [[] as Cells[], [] as Cells[]];
     for (let index = 0; index < 3; index++) {
       for (const found of [real, modelled]) {
-        for (let after: Cells | null = null; ; ) {
+        for (let after: Cells | null = null; ;) {
           const query = { table: ACTIVE, slice: { index, count: 3 }, after, limit: 4, pageRows: 3 };
           const page: readonly Cells[] =
             found === real ? await keyspace.database.scan(query) : allOf(memory.scan(query));

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { MemoryStore, MemoryTables } from '../../../src/storage/memory.ts';
 import type { Change, Store, TrimmedRange } from '../../../src/storage/store.ts';
@@ -53,7 +53,7 @@ const step = fc.record({
 
 test('the store agrees with the one in memory: at once, after a crash, and after a stop', async () => {
   let crashesWithRecords = 0;
-  const property = fc.asyncProperty(fc.array(step, { minLength: 1, maxLength: 12 }), async (steps) => {
+  const property = fc.property(fc.array(step, { minLength: 1, maxLength: 12 }), async (steps) => {
     const path = tempFile();
     const [store, model] = [opened(path), new MemoryStore(new MemoryTables(), Date.now)];
     for (const one of [store, model]) await one.commit(firstRows(), []);

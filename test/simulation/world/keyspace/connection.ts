@@ -106,7 +106,7 @@ export class SimulatedConnection implements WideColumnDatabase {
   }
 
   async #readPages(table: WideTable, pages: Pages): Promise<readonly Cells[]> {
-    for (let rows: readonly Cells[] = []; ; ) {
+    for (let rows: readonly Cells[] = []; ;) {
       const { value, done } = await this.#request(table, false, () => pages.next());
       rows = rows.length === 0 ? value : [...rows, ...value];
       if (done) return rows;

@@ -99,7 +99,7 @@ async function withRetries<T>(
   call: Call,
   act: (url: string) => Promise<T>,
 ): Promise<{ readonly value: T; readonly doubts: number } | null> {
-  for (let doubts = 0; isRunning; ) {
+  for (let doubts = 0; isRunning;) {
     try {
       return { value: await act(urls[turn++ % urls.length]!), doubts };
     } catch (error) {
