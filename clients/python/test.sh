@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Checks and tests the Python client against the real server. Needs python3 (3.10 or later) and, the first time, the network.
+# Checks and tests the Python client against the real server. Needs python3 (3.15 or later) and, the first time, the network.
 #
 #   clients/python/test.sh [--long] [more options of pytest]     about two minutes; --long has higher counts
 #
@@ -8,11 +8,10 @@ set -euo pipefail
 cd "$(dirname "$0")"
 
 python=${PYTHON:-python3}
-venv=../../node_modules/.cache/python-$("$python" -c 'import sys; print("%d.%d" % sys.version_info[:2])')
+# Python warns at each start if the path of its environment contains `..`.
+venv=$(cd ../.. && pwd)/node_modules/.cache/python-$("$python" -c 'import sys; print("%d.%d" % sys.version_info[:2])')
 if ! cmp -s pyproject.toml "$venv/pyproject.toml"; then
   "$python" -m venv --clear "$venv"
-  # `pip install --group` would need a newer pip than Python brings.
-  "$venv/bin/pip" install --quiet --upgrade 'pip>=25.1'
   "$venv/bin/pip" install --quiet --group dev --editable .
   # Their own tests run against our adapters.
   for package in kombu scrapy; do
@@ -25,7 +24,7 @@ fi
 [ "${1:-}" = --install ] && exit
 (cd ../.. && npm run --silent build)
 
-export PATH="$PWD/$venv/bin:$PATH"
+export PATH="$venv/bin:$PATH"
 ruff check --quiet .
 ruff format --check --quiet .
 mypy

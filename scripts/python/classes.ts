@@ -120,6 +120,6 @@ export class WireTypes extends Classes {
   }
 
   override toString(): string {
-    return [...this.bodies].map(([name, body]) => `class ${name}(TypedDict):\n${body}\n`).join('\n');
+    return [...this.bodies].map(([name, body]) => `class ${name}(TypedDict):\n${body}\n`).join('\n\n');
   }
 }

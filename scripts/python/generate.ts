@@ -28,24 +28,20 @@ function operationsModule(isAsync: boolean): string {
     method(name, OPERATIONS[name], models, isAsync).join('\n'),
   );
   return `${header(`The methods of \`${prefix}Client\` that make one call of the API.`)}
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Mapping, Sequence
 from datetime import datetime
-from typing import Literal, TypeVar
+from typing import Literal
 
 from . import models
 from ._call import UNSET, Call, Unset, nullable
 from ._json import Duration
 from ._topic import AnyTopic
 
-T = TypeVar("T")
-
 
 class ${prefix}Operations(ABC):
     @abstractmethod
-    ${isAsync ? 'async ' : ''}def _call(self, call: Call, output: type[T]) -> T: ...
+    ${isAsync ? 'async ' : ''}def _call[T](self, call: Call, output: type[T]) -> T: ...
 
 ${methods.join('\n\n')}
 `;
@@ -56,8 +52,6 @@ writeFileSync(join(folder, '_async_operations.py'), operationsModule(true));
 writeFileSync(
   join(folder, 'models.py'),
   `${header("The values that the client's methods take and return.")}
-from __future__ import annotations
-
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 from typing import Any, Literal
@@ -73,11 +67,10 @@ wire.add(S.EnqueueItem, 'Enqueued');
 wire.add(S.LeasedTask, 'LeasedTask');
 wire.add(S.SettleOutcome, 'Settled');
 writeFileSync(
-  join(folder, '_wire.pyi'),
+  join(folder, '_wire.py'),
   `${header('The JSON that publishers and subscribers read.')}
-from typing import Any, Literal, TypedDict
+from typing import Any, Literal, NotRequired, TypedDict
 
-from typing_extensions import NotRequired
 
 ${wire}`,
 );

@@ -13,7 +13,7 @@ root=$PWD
 venv=node_modules/.cache/schemathesis
 if ! [ -x "$venv/bin/schemathesis" ]; then
   python3 -m venv "$venv"
-  "$venv/bin/pip" install --quiet 'schemathesis>=4.3,<5'
+  "$venv/bin/pip" install --quiet 'schemathesis>=4.32,<5'
 fi
 [ "${1:-}" = --install ] && exit
 

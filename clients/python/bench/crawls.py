@@ -9,8 +9,6 @@ Of the site's links, 19 in 20 are duplicates, which Ebbmark's scheduler drops fa
 `--no-duplicates` leaves them out, and is the harder case.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import gc

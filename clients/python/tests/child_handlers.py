@@ -1,7 +1,5 @@
 """The handler of `test_child_processes`, in a module that is quick to import."""
 
-from __future__ import annotations
-
 import multiprocessing
 import os
 import signal

@@ -1,7 +1,5 @@
 """Real servers and breakable connections for tests."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

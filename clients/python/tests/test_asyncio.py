@@ -1,9 +1,6 @@
 """The same client for asyncio."""
 
-from __future__ import annotations
-
 import asyncio
-import sys
 import threading
 import time
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Coroutine, Iterator, Sequence
@@ -413,11 +410,8 @@ async def wrap_in_error(call: Coroutine[Any, Any, None]) -> None:
 
 
 async def wrap_in_group(call: Coroutine[Any, Any, None]) -> None:
-    if sys.version_info >= (3, 11):
-        async with asyncio.TaskGroup() as group:
-            group.create_task(wrap_in_error(call))
-    else:
-        await call
+    async with asyncio.TaskGroup() as group:
+        group.create_task(wrap_in_error(call))
 
 
 @pytest.mark.parametrize("wrap", [asyncio.ensure_future, wrap_in_error, wrap_in_group])
@@ -470,7 +464,7 @@ def test_a_batch_handler_may_be_a_plain_function(server: Server, topic: str) -> 
 
 @pytest.mark.parametrize("form", ["async generator", "futures of threads"])
 def test_a_batch_handler_may_return_its_outcomes_lazily(server: Server, topic: str, form: str) -> None:
-    async def generate(tasks: Sequence[AsyncTask]) -> AsyncGenerator[str, None]:
+    async def generate(tasks: Sequence[AsyncTask]) -> AsyncGenerator[str]:
         for task in tasks:
             yield str(task.payload)
 

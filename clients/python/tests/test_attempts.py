@@ -1,7 +1,5 @@
 """How attempts end: signals, time-outs, hung handlers, snoozes, errors and batches."""
 
-from __future__ import annotations
-
 import asyncio
 import contextvars
 import json

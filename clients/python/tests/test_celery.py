@@ -1,7 +1,5 @@
 """The transport for Celery, with workers that are processes of their own."""
 
-from __future__ import annotations
-
 import json
 import os
 import re
@@ -701,17 +699,10 @@ def test_a_result_that_nobody_reads_expires(server: Server, topic: str) -> None:
 
 
 @pytest.mark.parametrize("pool", ["threads", "gevent"])
-def test_a_celery_that_defers_acknowledgements_does_not_pause_between_tasks(topic: str, pool: str) -> None:
-    # As in Celery 5.4 to 5.6. With a pause of a second after each task, the wait would time out.
-    deferring = """
-from celery.worker.consumer import Consumer
-from kombu.asynchronous.hub import _Waker
-Consumer.call_soon_ack = Consumer.call_soon
-_Waker.wake = lambda _: None
-"""
+def test_a_worker_does_not_pause_between_tasks(topic: str, pool: str) -> None:
+    # With a pause of a second after each task, the wait would time out.
     count = int(PATIENCE) + 5
     publish(f"for n in range({count}): work.apply_async([n], queue='{topic}')")
-    Path("tasks.py").write_text(TASKS + deferring)
     with working("tasks", topic, "--concurrency", "1", "--pool", pool):
         eventually(lambda: len(notes()) == count)
 

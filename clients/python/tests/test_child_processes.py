@@ -1,7 +1,5 @@
 """Handlers in child processes."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

@@ -1,7 +1,5 @@
 """Addresses, keys, TLS, and the client's reading of HTTP."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import ssl

@@ -1,7 +1,5 @@
 """The client keeps in step with the server: with its table of operations, and with its OpenAPI document."""
 
-from __future__ import annotations
-
 import inspect
 import re
 import subprocess
@@ -64,3 +62,10 @@ def test_both_clients_have_the_same_methods() -> None:
             {one for one in dir(getattr(ebbmark, kind)) if not one.startswith("_")} for kind in (name, f"Async{name}")
         )
         assert plain == twin
+
+
+def test_public_signatures_resolve_at_run_time() -> None:
+    """`inspect.signature` evaluates annotations, so it raises NameError for an import under `TYPE_CHECKING`."""
+    for kind in filter(inspect.isclass, (getattr(ebbmark, name) for name in ebbmark.__all__)):
+        for _, method in inspect.getmembers(kind, inspect.isfunction):
+            inspect.signature(method)

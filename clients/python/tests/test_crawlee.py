@@ -1,7 +1,5 @@
 """The storage client for Crawlee."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os
@@ -11,7 +9,7 @@ import time
 from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import contextmanager
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from itertools import pairwise
 from pathlib import Path
 from typing import Any
@@ -223,7 +221,7 @@ def test_a_further_queue_that_a_restart_would_empty_is_refused() -> None:
 @pytest.mark.filterwarnings("ignore:Pydantic serializer warnings")
 def test_a_retry_keeps_what_a_handler_has_assigned(in_queue: Callable[..., None]) -> None:
     async def use(queue: RequestQueue) -> None:
-        data: Any = {"at": datetime(2026, 1, 2, tzinfo=timezone.utc), "pair": (1, 2)}
+        data: Any = {"at": datetime(2026, 1, 2, tzinfo=UTC), "pair": (1, 2)}
         await queue.add_request("http://a.example/")
         request = await queue.fetch_next_request()
         assert request is not None

@@ -1,7 +1,5 @@
 """Crawls as large as people run them. Only `test.sh --long` runs these."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import time

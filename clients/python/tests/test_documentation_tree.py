@@ -3,8 +3,6 @@
 Only `test.sh --long` runs this. It needs apt-get, nginx and wget.
 """
 
-from __future__ import annotations
-
 import gzip
 import json
 import random

@@ -1,7 +1,5 @@
 """How a client ends."""
 
-from __future__ import annotations
-
 import pickle
 import threading
 from collections.abc import Iterator

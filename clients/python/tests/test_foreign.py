@@ -1,7 +1,5 @@
 """Tests that other projects wrote for their extension points, from their source distributions."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

@@ -1,14 +1,12 @@
 """The methods that manage a queue, and typed topics."""
 
-from __future__ import annotations
-
 import enum
 import typing
 from collections import OrderedDict
 from collections.abc import Iterable, MutableMapping
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
-from datetime import date, datetime, timedelta, timezone
+from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
 from typing import Annotated, Any, Final, Generic, Literal, NamedTuple, NewType, TypedDict, TypeVar
 from uuid import UUID, uuid4
@@ -16,13 +14,12 @@ from uuid import UUID, uuid4
 import pydantic
 import pytest
 from support import Proxy, Server, eventually
-from typing_extensions import TypeAliasType
 
 from ebbmark import Client, ClientClosedError, QueueError, ServerUnreachableError, Topic, UnrecoverableError
 from ebbmark._convert import from_json
 from ebbmark.models import Rate
 
-LATER = datetime.now(timezone.utc).replace(microsecond=0) + timedelta(days=1)
+LATER = datetime.now(UTC).replace(microsecond=0) + timedelta(days=1)
 
 
 def test_settings_take_and_give_durations_and_times(client: Client, topic: str) -> None:
@@ -37,7 +34,7 @@ def test_settings_take_and_give_durations_and_times(client: Client, topic: str) 
 
 
 def test_an_enum_in_a_query_stands_for_its_value(client: Client, topic: str) -> None:
-    class Job(str, enum.Enum):
+    class Job(str, enum.Enum):  # noqa: UP042 (unlike a StrEnum, its `str` is not its value)
         REPORT = "report"
 
     published = client.publisher().publish(topic, 1, message_id=Job.REPORT)
@@ -86,7 +83,7 @@ def test_the_answers_for_operators_are_read(client: Client, topic: str) -> None:
     # The ranking may be a moment old.
     eventually(lambda: topic in [one.topic for one in client.top_topics(prefix=topic, sort="leased").topics])
     status = client.servers().servers[0].status
-    assert status is not None and status.started_at < datetime.now(timezone.utc)
+    assert status is not None and status.started_at < datetime.now(UTC)
     history = client.history(topic)
     assert len(history.wait_ms.p50) == len(history.at)
     assert not client.me().requires_keys
@@ -289,7 +286,7 @@ class Mode(enum.Enum):
 
 
 @dataclass
-class Envelope(Generic[Body]):
+class Envelope(Generic[Body]):  # noqa: UP046 (`Page` reuses the type variable)
     body: Body
     earlier: list[Body]
 
@@ -308,21 +305,21 @@ def test_generic_classes_and_enum_tags_arrive_unchanged(client: Client, topic: s
     assert client.subscriber(typed).next_task().payload == Envelope(thumbnail, [thumbnail])
 
 
-Money = TypeAliasType("Money", Annotated[Decimal, "euros"])
-Many = TypeAliasType("Many", Iterable[Body], type_params=(Body,))
-Removal = TypeAliasType("Removal", Delete | Refund)
+type Money = Annotated[Decimal, "euros"]
+type Many[Item] = Iterable[Item]
+type Removal = Delete | Refund
 
 
 @dataclass
-class Ledger(Envelope[Money]):
-    events: Many[Removal | Rename]
+class Ledger[Event](Envelope[Money]):
+    events: Many[Removal | Event]
     totals: Final[MutableMapping[str, Money]]
     due: datetime | float
 
 
 def test_aliases_and_inherited_type_variables_arrive_unchanged(client: Client, topic: str) -> None:
-    sent = Ledger(Decimal("1.5"), [], [Rename(1, "a"), Delete(1)], {"net": Decimal(2)}, 20.0)
-    typed = Topic(topic, payload=Ledger)
+    sent = Ledger[Rename](Decimal("1.5"), [], [Rename(1, "a"), Delete(1)], {"net": Decimal(2)}, 20.0)
+    typed = Topic(topic, payload=Ledger[Rename])
     client.publisher().publish(typed, sent)
     assert client.subscriber(typed).next_task().payload == sent
 
@@ -363,7 +360,7 @@ class Statement:
 
 def test_a_union_has_literal_members_and_tags_outside_of_constructors(client: Client, topic: str) -> None:
     typed = Topic(topic, payload=Statement)
-    statement = Statement([Paid("now"), Refunded(datetime.now(timezone.utc))])
+    statement = Statement([Paid("now"), Refunded(datetime.now(UTC))])
     client.publisher().publish(typed, statement)
     assert client.subscriber(typed).next_task().payload == statement
 

@@ -1,7 +1,5 @@
 """The wheel in an empty environment, and a user's program under strict type checks."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

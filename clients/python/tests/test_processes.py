@@ -1,7 +1,5 @@
 """What happens when processes die, restart, fork and get signals."""
 
-from __future__ import annotations
-
 import importlib
 import os
 import signal

@@ -1,7 +1,5 @@
 """HTTP proxies between the client and its server."""
 
-from __future__ import annotations
-
 import asyncio
 import select
 import socket

@@ -1,14 +1,12 @@
 """Publishing tasks, and waiting for their results."""
 
-from __future__ import annotations
-
 import dataclasses
 import itertools
 import threading
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 
 import pytest
 from support import Proxy, Server, eventually, server_of_its_own
@@ -33,7 +31,7 @@ def test_a_result_reaches_its_publisher(client: Client, topic: str) -> None:
     task = client.subscriber(topic).next_task()
     assert (task.topic, task.id, task.message_id, task.attempt) == (topic, published.id, "m1", 1)
     assert (task.payload, task.metadata, task.priority) == ({"to": "ada"}, {"lang": "en"}, 7)
-    assert abs(datetime.now(timezone.utc) - task.enqueued_at) < timedelta(minutes=5)
+    assert abs(datetime.now(UTC) - task.enqueued_at) < timedelta(minutes=5)
     task.success({"sent": True})
     assert published.result(timeout=60) == {"sent": True}
     # Any process that knows the id can ask.
@@ -42,7 +40,7 @@ def test_a_result_reaches_its_publisher(client: Client, topic: str) -> None:
 
 def test_every_option_reaches_the_server(client: Client, server: Server, topic: str) -> None:
     publisher = client.publisher()
-    later = datetime.now(timezone.utc) + timedelta(hours=1)
+    later = datetime.now(UTC) + timedelta(hours=1)
     publisher.publish(topic, 1, run_at=later, ttl=timedelta(hours=2), max_attempts=3)
     publisher.publish(topic, 2, delay=0.5, ttl=3600)
     first, second = sorted(server.tasks(topic), key=lambda task: task["payload"])

@@ -1,7 +1,5 @@
 """Runs every program of the README, as it stands there."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

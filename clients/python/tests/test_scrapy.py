@@ -1,8 +1,8 @@
 """The scheduler for Scrapy, in crawlers that are processes of their own."""
 
-from __future__ import annotations
-
 import json
+import signal
+import socket
 import subprocess
 import sys
 import time
@@ -147,7 +147,7 @@ def test_a_page_that_robots_txt_forbids_becomes_a_dead_letter(server: Server, to
 def test_equal_start_requests_differ_in_their_ids_however_many_others_lie_between() -> None:
     duplicates = Duplicates(RequestFingerprinter())
     start = Request("http://a/", dont_filter=True, meta={"is_start_request": True})
-    ids = [duplicates.message_id(start, payload) for payload in ("poll", *range(50_001), "poll")]
+    ids = [duplicates.message_id(start, {"body": body}) for body in ("poll", *range(50_001), "poll")]
     assert len(set(ids)) == len(ids)
 
 
@@ -211,7 +211,7 @@ def test_a_killed_crawler_loses_no_request(topic: str, is_long: bool) -> None:
 CHAIN = """
     async def parse(self, response):
         import asyncio, os, signal
-        for link in response.follow_all(css="a", dont_filter=True, meta=response.meta):
+        for link in response.follow_all(css="a", dont_filter=True, meta=response.meta | {"delay": 0.01}):
             yield link
         open(f"parsed{response.url[-1]}".rstrip("/"), "w").close()
         if response.url.endswith("/1") and not os.path.exists("killed"):
@@ -436,6 +436,18 @@ def test_a_page_whose_callback_closes_the_spider_becomes_a_dead_letter(server: S
     assert (task["state"], task["reason"]) == ("dead", "CloseSpider: banned")
 
 
+def test_a_download_that_a_second_ctrl_c_cancels_returns_to_the_queue(server: Server, topic: str) -> None:
+    with site_of({}) as site, socket.create_server(("127.0.0.1", 0)) as silent:
+        silent.settimeout(PATIENCE)
+        change("quotes.py", site.url, f"http://127.0.0.1:{silent.getsockname()[1]}/")
+        with crawling(topic) as crawler, silent.accept()[0]:
+            crawler.send_signal(signal.SIGINT)
+            assert any("Closing spider" in line for line in crawler.stderr or ())
+            crawler.send_signal(signal.SIGINT)
+            assert "Fast shutdown dropped 1" in crawler.communicate(timeout=PATIENCE)[1]
+    assert [task["state"] for task in server.tasks(f"{topic}/127.0.0.1")] == ["ready"]
+
+
 def test_a_page_that_cannot_be_downloaded_becomes_a_dead_letter(server: Server, topic: str) -> None:
     foreign = {"tasks": [{"payload": {"url": "http://other.invalid/"}}]}  # From the same spider with other domains.
     server.call("POST", f"/v1/topics/{topic.replace('/', '%2F')}%2Fother.invalid/tasks", foreign)
@@ -537,6 +549,7 @@ def test_a_resumed_crawl_checks_each_file_of_a_feed(server: Server, topic: str, 
         (", meta=dict(a='x' * 1_100_000)", "", "request_refused"),
         ("", "-o /dev/full:jsonlines", "feed_failed"),
         ("", "-o %(unknown)s.jsonl", "feed_failed"),
+        ("", "-o quotes.py:jsonlines -s FEED_MODE=create", "feed_failed"),
         # An item that is larger than the file's buffer fails in `write`, and not in `flush`.
         ("", "-o /dev/full:jsonlines -a padding=1000000", "feed_failed"),
     ],

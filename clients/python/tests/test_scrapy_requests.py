@@ -1,11 +1,9 @@
 """Scrapy's requests, on their way through a real queue."""
 
-from __future__ import annotations
-
 import sys
 from collections import Counter, OrderedDict, defaultdict, deque
 from dataclasses import dataclass, field
-from datetime import date, datetime, time, timedelta, timezone
+from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
 from enum import IntEnum
 from pathlib import Path
@@ -108,7 +106,7 @@ VALUES: list[Any] = [
     *({"20": 1, "3": 2}, {1: 2, (3,): 4}, {"$int": "1"}, {"__proto__": {}, "constructor": {"prototype": 1}}, {}),
     *((1, [2]), {1}, frozenset("a"), deque([1], 2), OrderedDict(a=1), Counter("aab")),
     *(date(2026, 1, 31), time(1, 2), timedelta(days=-1, microseconds=1), datetime(2026, 1, 31, 1, 2, 3, 4)),
-    *(datetime.now(timezone.utc), datetime(2026, 10, 25, 2, 30, fold=1, tzinfo=ZoneInfo("Europe/Berlin"))),
+    *(datetime.now(UTC), datetime(2026, 10, 25, 2, 30, fold=1, tzinfo=ZoneInfo("Europe/Berlin"))),
     *(Decimal("1.10"), uuid4(), Path("a/b")),
     *(Book(title="a", parts=[Book()]), Price(Decimal(1)), Stock(1), Seller(since=date.min), Point(1.0), Color.RED),
     *(datetime(2026, 10, 25, 2, 30, fold=1), datetime(2026, 3, 29, 2, 30, tzinfo=ZoneInfo("Europe/Berlin"))),
@@ -143,8 +141,9 @@ def test_requests_come_back_as_they_were(client: Client, server: Server, topic: 
 
 
 def test_a_subclass_keeps_its_own_fields_and_is_constructed_once() -> None:
-    copy = CODEC.read(CODEC.write(BrowserRequest("a", "scroll()", callback=SPIDER.parse_item)))
-    assert isinstance(copy, BrowserRequest)
+    request = BrowserRequest("a", "scroll()", callback=SPIDER.parse_item)
+    copy = CODEC.read(CODEC.write(request))
+    assert isinstance(copy, BrowserRequest) and copy.id == request.id
     assert (copy.url, copy.script, copy.callback) == ("http://browser/a", "scroll()", SPIDER.parse_item)
     with pytest.raises(TypeError, match="function"):
         CODEC.write(BrowserRequest("a", one_more))

@@ -1,7 +1,5 @@
 """Leasing tasks and working on them."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import threading

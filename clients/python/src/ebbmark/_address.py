@@ -1,7 +1,5 @@
 """The address of a server, and the proxy that the environment names for it."""
 
-from __future__ import annotations
-
 import ipaddress
 import re
 from typing import NamedTuple
@@ -34,7 +32,7 @@ def parse_address(text: str, path: str = "url") -> Address:
             authority = url.netloc.rpartition("@")[2]
             login = f"{unquote(url.username)}:{unquote(url.password or '')}" if url.username else None
             return Address(url.scheme == "https", url.hostname, port, authority, url.path.rstrip("/"), login)
-    except (ValueError, KeyError, AttributeError):
+    except ValueError, KeyError, AttributeError:
         pass
     # Hides the text before an @, because it may be a password.
     shown = repr(re.sub(r"^.*@", "…@", str(text), flags=re.DOTALL))

@@ -1,7 +1,5 @@
 """Interprets an HTTP response: the server's JSON, its error document, or the error page of a proxy."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 
@@ -54,7 +52,7 @@ def _problem_of(content: Any) -> QueueError | None:
             return None  # Only `type` identifies Ebbmark: errors of gateways have a `code` and a `detail` too.
         issues = [Issue(one["path"], one["message"], one.get("code")) for one in content.get("errors", [])]
         return queue_error(content["code"], content["detail"], issues)
-    except (AttributeError, KeyError, TypeError):
+    except AttributeError, KeyError, TypeError:
         return None
 
 

@@ -1,7 +1,5 @@
 """The client for asyncio. Its methods are documented on their blocking counterparts in `_client`."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import inspect
@@ -20,7 +18,8 @@ from collections.abc import (
     Sequence,
 )
 from concurrent.futures import Future
-from typing import TYPE_CHECKING, Any, Generic, TypeAlias, TypeVar
+from types import TracebackType
+from typing import Any, Self, Unpack
 
 from . import _base as base
 from ._async_operations import AsyncOperations
@@ -33,19 +32,13 @@ from ._errors import ClientClosedError, ClientDrainingError, EbbmarkError, Queue
 from ._json import Duration
 from ._publishing import BulkPublish, NewTask, PublishOptions, PublishSummary, publish
 from ._task import AsyncTask, Task
-from ._topic import AnyTopic, Payload, Result, Topic, as_topic
+from ._topic import AnyTopic, Topic, as_topic
 from ._worker import TICK_SECONDS
 from .models import TaskInfo
 
-if TYPE_CHECKING:
-    from types import TracebackType
-
-    from typing_extensions import Self, Unpack
-
-T = TypeVar("T")
-_Returned: TypeAlias = Awaitable[T] | T
-_Outcome: TypeAlias = T | BaseException | asyncio.Future[T] | Future[T] | None
-_Outcomes: TypeAlias = Sequence[_Outcome[T]] | Iterator[_Outcome[T]] | AsyncGenerator[_Outcome[T], None] | BaseException
+type _Returned[T] = Awaitable[T] | T
+type _Outcome[T] = T | BaseException | asyncio.Future[T] | Future[T] | None
+type _Outcomes[T] = Sequence[_Outcome[T]] | Iterator[_Outcome[T]] | AsyncGenerator[_Outcome[T]] | BaseException
 
 _HOLD_SECONDS = 0.005
 """How long `publish_many` runs before it yields to the event loop. With a fast server, it would never yield."""
@@ -62,13 +55,15 @@ class AsyncClient(base.BaseClient, AsyncOperations):
     def publisher(self) -> AsyncPublisher:
         return AsyncPublisher(self)
 
-    def subscriber(
+    def subscriber[Payload = Any, Result = Any](
         self, topics: str | Topic[Payload, Result] | Sequence[AnyTopic], **options: Unpack[base.SubscriberOptions]
     ) -> AsyncSubscriber[Payload, Result]:
         """See `Client.subscriber`."""
         return AsyncSubscriber(self, topics, **options)
 
-    async def result(self, topic: str | Topic[Any, Result], id: str, timeout: Duration | None = None) -> Result:
+    async def result[Result = Any](
+        self, topic: str | Topic[Any, Result], id: str, timeout: Duration | None = None
+    ) -> Result:
         """See `Client.result`."""
         result: Result = from_json(as_topic(topic).result, await awaited(self._result(topic, id, timeout)))
         return result
@@ -95,7 +90,7 @@ class AsyncClient(base.BaseClient, AsyncOperations):
         if future is not None:
             await awaited(future)
 
-    async def _call(self, call: Call, output: type[T]) -> T:
+    async def _call[T](self, call: Call, output: type[T]) -> T:
         return await awaited(self._start(lambda calls: calls.perform(call, output)))
 
     async def __aenter__(self) -> Self:
@@ -107,7 +102,7 @@ class AsyncClient(base.BaseClient, AsyncOperations):
         await self.close()
 
 
-class AsyncPublishedTask(base.BasePublishedTask, Generic[Result]):
+class AsyncPublishedTask[Result = Any](base.BasePublishedTask):
     async def result(self, timeout: Duration | None = None) -> Result:
         """See `PublishedTask.result`."""
         value = await awaited(self._client._result(self._topic, self.id, timeout))
@@ -119,7 +114,7 @@ class AsyncPublisher:
     def __init__(self, client: AsyncClient) -> None:
         self._client = client
 
-    async def publish(
+    async def publish[Payload = Any, Result = Any](
         self, topic: str | Topic[Payload, Result], payload: Payload, **options: Unpack[PublishOptions]
     ) -> AsyncPublishedTask[Result]:
         """See `Publisher.publish`."""
@@ -182,7 +177,7 @@ class AsyncPublisher:
         return bulk.summary
 
 
-class AsyncSubscriber(base.BaseSubscriber[Payload, Result]):
+class AsyncSubscriber[Payload = Any, Result = Any](base.BaseSubscriber[Payload, Result]):
     async def next_task(self) -> AsyncTask[Payload]:
         """See `Subscriber.next_task`. For a time limit, use `asyncio.wait_for`: no task is lost."""
         return await self._next_task(None)
@@ -203,7 +198,7 @@ class AsyncSubscriber(base.BaseSubscriber[Payload, Result]):
         try:
             while True:
                 yield await self._next_task(math.inf)
-        except (ClientDrainingError, ClientClosedError):
+        except ClientDrainingError, ClientClosedError:
             return
         finally:
             self._give_back()

@@ -3,24 +3,20 @@
 Generated from the table of operations by `npm run generate:python`. Do not edit.
 """
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Mapping, Sequence
 from datetime import datetime
-from typing import Literal, TypeVar
+from typing import Literal
 
 from . import models
 from ._call import UNSET, Call, Unset, nullable
 from ._json import Duration
 from ._topic import AnyTopic
 
-T = TypeVar("T")
-
 
 class AsyncOperations(ABC):
     @abstractmethod
-    async def _call(self, call: Call, output: type[T]) -> T: ...
+    async def _call[T](self, call: Call, output: type[T]) -> T: ...
 
     async def tasks(
         self,

@@ -1,14 +1,12 @@
 """Runs a worker's slots as asyncio tasks. A slot is one unit of concurrency: it runs one handler at a time."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import weakref
 from collections.abc import Awaitable, Callable, Sequence
 from concurrent.futures import Future
 from functools import partial
-from typing import Any, TypeAlias, cast
+from typing import Any, cast
 
 from ._engine import awaited
 from ._errors import ClientClosedError, ClientDrainingError
@@ -18,8 +16,8 @@ from ._subtasks import on_subtask_exit, watch_subtasks
 from ._task import AsyncTask
 from ._worker import GRACE_SECONDS, TICK_SECONDS, Slot, Worker, is_abandoned
 
-BatchHandler: TypeAlias = Callable[[Sequence[AsyncTask[Any]]], Awaitable[object]]
-_Cancels: TypeAlias = weakref.WeakSet[Callable[[], None]]
+type BatchHandler = Callable[[Sequence[AsyncTask[Any]]], Awaitable[object]]
+type _Cancels = weakref.WeakSet[Callable[[], None]]
 """One callback for each running handler. It cancels the handler if the attempts or the worker have ended."""
 
 
@@ -66,7 +64,7 @@ async def run_in_tasks(worker: Worker, handler: BatchHandler) -> None:
                 await asyncio.wait(running, timeout=TICK_SECONDS, return_when=asyncio.FIRST_COMPLETED)
             else:
                 await asyncio.sleep(TICK_SECONDS)
-    except (Exception, asyncio.CancelledError):
+    except Exception, asyncio.CancelledError:
         await stop()
         if running:
             await asyncio.wait(running, timeout=GRACE_SECONDS)
@@ -132,7 +130,7 @@ async def _run_once(worker: Worker, slot: Slot, handler: BatchHandler, cancels: 
         record_jobs(slot.jobs)
         try:
             outcomes = await _resolved(outcomes_of(await handler(tuple(tasks)), len(tasks)), settle_one)
-        except (KeyboardInterrupt, GeneratorExit):
+        except KeyboardInterrupt, GeneratorExit:
             raise
         except BaseException as error:
             # Defers `sys.exit()` until after the nack. A release would let the task end one worker after another.

@@ -1,7 +1,5 @@
 """The code that the blocking client and the asyncio client share."""
 
-from __future__ import annotations
-
 import atexit
 import inspect
 import os
@@ -9,9 +7,10 @@ import ssl
 import weakref
 from collections.abc import Callable, Coroutine, Sequence
 from concurrent.futures import Future
-from typing import TYPE_CHECKING, Any, Generic, Literal, TypeAlias, TypedDict, TypeVar
+from typing import Any, Literal, TypedDict
 
 from . import _engine
+from . import _wire as wire
 from ._address import parse_address, proxy_for
 from ._calls import Calls
 from ._child_process import ChildProcess, check_importable
@@ -25,14 +24,10 @@ from ._leasing import LeaseOptions, Leasing
 from ._publishing import id_of
 from ._task import LocalSettler, Task
 from ._thread_slots import run_in_threads
-from ._topic import AnyTopic, Payload, Result, Topic, as_topic
+from ._topic import AnyTopic, Topic, as_topic
 from ._worker import Health, Worker, handling, health_of
 
-if TYPE_CHECKING:
-    from . import _wire as wire
-
-T = TypeVar("T")
-Order: TypeAlias = Literal["fair", "priority"]
+type Order = Literal["fair", "priority"]
 
 DRAIN_SECONDS = 25.0
 """The default time-out of a drain. Kubernetes kills a process 30 s after SIGTERM."""
@@ -121,7 +116,7 @@ class BaseClient:
                         core.engine.submit(core.close_soon if self._is_closed else core.start_draining)
         return core
 
-    def _start(self, call: Callable[[Calls], Coroutine[Any, Any, T]]) -> Future[T]:
+    def _start[T](self, call: Callable[[Calls], Coroutine[Any, Any, T]]) -> Future[T]:
         core = self._use()
         return core.engine.start(call(core.calls))
 
@@ -192,7 +187,7 @@ class SubscriberOptions(TypedDict, total=False):
     return_after: Duration | None
 
 
-class BaseSubscriber(Generic[Payload, Result]):
+class BaseSubscriber[Payload = Any, Result = Any]:
     def __init__(
         self,
         client: BaseClient,

@@ -1,18 +1,14 @@
 """Batches the settlements of a few milliseconds into one call, and splits a batch that the server refuses."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Awaitable, Callable, Sequence
 from concurrent.futures import Future
 from dataclasses import dataclass, field
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from ._engine import signal_safe
 from ._errors import ClientClosedError, is_about_an_item
-
-T = TypeVar("T")
 
 _LINGER_SECONDS = 0.003
 _CALLS = 4
@@ -23,7 +19,7 @@ CALL_BYTES = 1_000_000
 
 
 @dataclass(frozen=True)
-class Item(Generic[T]):
+class Item[T]:
     kind: str
     """For a settlement, its kind, such as `ack` or `nack`. For a publish, the topic."""
     text: bytes
@@ -39,7 +35,7 @@ def answer_to_come() -> Future[Any]:
     return future
 
 
-async def deliver(
+async def deliver[T](
     items: Sequence[Item[T]], send: Callable[[Sequence[Item[T]], int], Awaitable[Sequence[T]]], offset: int = 0
 ) -> None:
     """Sends the items, and resolves the future of each. After a cancellation, the caller must resolve the rest.
@@ -65,7 +61,7 @@ async def deliver(
     await deliver(items[half:], send, offset + half)
 
 
-class Batcher(Generic[T]):
+class Batcher[T]:
     """Collects items into batches. If no call is in flight, it sends them in the next iteration of the event loop.
 
     Otherwise, items wait until 3 ms have passed, a call has ended, or they fill a batch. With `_CALLS` calls in flight,

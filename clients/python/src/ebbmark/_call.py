@@ -1,7 +1,5 @@
 """One call of the API, as the generated methods describe it, and its form in HTTP."""
 
-from __future__ import annotations
-
 import base64
 import enum
 from collections.abc import Mapping, Sequence

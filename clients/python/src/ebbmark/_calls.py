@@ -1,14 +1,12 @@
 """The calls that a caller waits for: operations of the API, and waits for a result or for an empty topic."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import AsyncGenerator, Coroutine, Sequence
 from contextlib import asynccontextmanager, nullcontext
 from copy import copy
 from itertools import chain, repeat
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import Any
 
 from ._call import Call
 from ._convert import from_json
@@ -26,11 +24,7 @@ from ._errors import (
 from ._link import pause_after, rest
 from ._topic import AnyTopic, Topic
 from .models import TaskInfo, TaskPage
-
-if TYPE_CHECKING:
-    from ._core import Core
-
-T = TypeVar("T")
+lazy from ._core import Core
 
 _LONG_POLLS = 16
 """The most concurrent long polls; further waits queue. Each takes one of a server's 1,024 connections."""
@@ -64,7 +58,7 @@ class Calls:
         for call in self._running:
             call.cancel()
 
-    async def perform(self, call: Call, output: type[T]) -> T:
+    async def perform[T](self, call: Call, output: type[T]) -> T:
         value: T = from_json(output, await self._track(self._wait_for_task(call) if call.wait else self._send(call)))
         return value
 
@@ -189,7 +183,7 @@ class Calls:
         return max(_SHORTEST_TURN_SECONDS, _ROUND_SECONDS * _LONG_POLLS / 2 / len(self._running))
 
     @asynccontextmanager
-    async def _turn(self, turns: asyncio.Semaphore) -> AsyncGenerator[float, None]:
+    async def _turn(self, turns: asyncio.Semaphore) -> AsyncGenerator[float]:
         """Acquires `turns` for one poll. Yields the seconds to subtract from the poll's `retry_for`.
 
         That is the time in the queue if another poll ran out of retries meanwhile, and 0 otherwise.
@@ -208,7 +202,7 @@ class Calls:
                     self._outage = copy(error)  # Without the traceback, which would keep the caller's client alive.
                 raise
 
-    async def _track(self, work: Coroutine[Any, Any, T]) -> T:
+    async def _track[T](self, work: Coroutine[Any, Any, T]) -> T:
         if self._core.is_closed:
             work.close()
             raise ClientClosedError

@@ -11,8 +11,6 @@ The parent holds the lease. It sends the child a task, and relays each settlemen
            ◀───────────None───────────        the child is ready for the next task
 """
 
-from __future__ import annotations
-
 import contextlib
 import contextvars
 import multiprocessing
@@ -28,7 +26,8 @@ import time
 from collections.abc import Callable, Sequence
 from concurrent.futures import Future
 from functools import partial
-from typing import TYPE_CHECKING, Any, Protocol
+from multiprocessing.process import BaseProcess
+from typing import Any, Protocol
 
 from ._batcher import answer_to_come
 from ._errors import ClientDrainingError, EbbmarkError, QueueError, invalid
@@ -38,11 +37,7 @@ from ._leasing import Leasing
 from ._log import log
 from ._outcomes import settle_all
 from ._task import Task
-
-if TYPE_CHECKING:
-    from multiprocessing.process import BaseProcess
-
-    from ._thread_slots import BatchHandler
+from ._thread_slots import BatchHandler
 
 _POLL_SECONDS = 0.1
 _EXIT_SECONDS = 1.0

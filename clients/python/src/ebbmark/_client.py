@@ -1,12 +1,11 @@
 """The blocking client, for programs that do not use asyncio."""
 
-from __future__ import annotations
-
 import concurrent.futures
 import math
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import nullcontext
-from typing import TYPE_CHECKING, Any, Generic, TypeAlias, TypeVar
+from types import TracebackType
+from typing import Any, Self, Unpack
 
 from . import _base as base
 from ._call import Call
@@ -18,18 +17,12 @@ from ._operations import Operations
 from ._publishing import BulkPublish, NewTask, PublishOptions, PublishSummary, publish
 from ._task import Task
 from ._thread_slots import run_in_threads
-from ._topic import AnyTopic, Payload, Result, Topic, as_topic
+from ._topic import AnyTopic, Topic, as_topic
 from ._worker import calling_queue, wait_unless_abandoned
 from .models import TaskInfo
 
-if TYPE_CHECKING:
-    from types import TracebackType
-
-    from typing_extensions import Self, Unpack
-
-T = TypeVar("T")
-_Outcome: TypeAlias = T | BaseException | concurrent.futures.Future[T] | None
-_Outcomes: TypeAlias = Sequence[_Outcome[T]] | Iterator[_Outcome[T]] | BaseException
+type _Outcome[T] = T | BaseException | concurrent.futures.Future[T] | None
+type _Outcomes[T] = Sequence[_Outcome[T]] | Iterator[_Outcome[T]] | BaseException
 
 
 class Client(base.BaseClient, Operations):
@@ -43,7 +36,7 @@ class Client(base.BaseClient, Operations):
     def publisher(self) -> Publisher:
         return Publisher(self)
 
-    def subscriber(
+    def subscriber[Payload = Any, Result = Any](
         self, topics: str | Topic[Payload, Result] | Sequence[AnyTopic], **options: Unpack[base.SubscriberOptions]
     ) -> Subscriber[Payload, Result]:
         """Returns a subscriber, which leases tasks of these topics.
@@ -63,7 +56,7 @@ class Client(base.BaseClient, Operations):
         """
         return Subscriber(self, topics, **options)
 
-    def result(self, topic: str | Topic[Any, Result], id: str, timeout: Duration | None = None) -> Result:
+    def result[Result = Any](self, topic: str | Topic[Any, Result], id: str, timeout: Duration | None = None) -> Result:
         """Like `PublishedTask.result`, for a task that any process has published."""
         result: Result = from_json(as_topic(topic).result, wait_unless_abandoned(self._result(topic, id, timeout)))
         return result
@@ -88,7 +81,7 @@ class Client(base.BaseClient, Operations):
         if (future := self._begin_close()) is not None:
             wait_for(future)
 
-    def _call(self, call: Call, output: type[T]) -> T:
+    def _call[T](self, call: Call, output: type[T]) -> T:
         answer = self._start(lambda calls: calls.perform(call, output))
         if call.wait:
             return wait_unless_abandoned(answer)
@@ -102,7 +95,7 @@ class Client(base.BaseClient, Operations):
         self.close()
 
 
-class PublishedTask(base.BasePublishedTask, Generic[Result]):
+class PublishedTask[Result = Any](base.BasePublishedTask):
     def result(self, timeout: Duration | None = None) -> Result:
         """Waits until the task is settled, and returns what its worker answered.
 
@@ -119,7 +112,7 @@ class Publisher:
     def __init__(self, client: Client) -> None:
         self._client = client
 
-    def publish(
+    def publish[Payload = Any, Result = Any](
         self, topic: str | Topic[Payload, Result], payload: Payload, **options: Unpack[PublishOptions]
     ) -> PublishedTask[Result]:
         """Puts a task into a topic, which needs no creation. Returns once the task is on disk.
@@ -173,7 +166,7 @@ class Publisher:
         return bulk.summary
 
 
-class Subscriber(base.BaseSubscriber[Payload, Result]):
+class Subscriber[Payload = Any, Result = Any](base.BaseSubscriber[Payload, Result]):
     def next_task(self, timeout: Duration | None = None) -> Task[Payload]:
         """Waits for a task. Signal handlers run while this waits.
 
@@ -185,7 +178,7 @@ class Subscriber(base.BaseSubscriber[Payload, Result]):
             lease = wait_for(taker, timeout)
         except BaseException as error:
             self._leave(taker)
-            if isinstance(error, concurrent.futures.TimeoutError):
+            if isinstance(error, TimeoutError):
                 raise TimeoutError(f"no task came within {timeout} s") from None
             raise
         return Task(*self._begin(self._use(), lease))
@@ -195,7 +188,7 @@ class Subscriber(base.BaseSubscriber[Payload, Result]):
         try:
             while True:
                 yield self.next_task()
-        except (ClientDrainingError, ClientClosedError):
+        except ClientDrainingError, ClientClosedError:
             return
         finally:
             self._give_back()

@@ -1,7 +1,5 @@
 """One connection to a server, with TLS and the tunnel through a proxy."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import ssl

@@ -1,27 +1,24 @@
 """Rebuilds typed values from JSON: the answers of the server, and the payloads and results of typed topics."""
 
-from __future__ import annotations
-
 import dataclasses
 import enum
 import json
 import re
 import sys
-import types
 from collections import OrderedDict, defaultdict
 from collections.abc import Collection, Iterable, Mapping, MutableMapping, MutableSequence, Sequence
 from contextlib import suppress
-from datetime import date, datetime, timedelta, timezone
+from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal, InvalidOperation
 from functools import lru_cache
 from itertools import cycle
-from typing import Annotated, Any, Final, Literal, TypeVar, Union, get_args, get_origin, get_type_hints
+from typing import Annotated, Any, Final, Literal, TypeAliasType, TypeVar, Union, get_args, get_origin, get_type_hints
 from uuid import UUID
 
 from ._errors import EbbmarkError, invalid
 from ._json import decode_content, encode, encode_content
 
-_EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
+_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _LAST_MS = 253_402_300_799_999
 """The end of the year 9999, where `datetime` ends."""
 _LISTS = (list, Sequence, MutableSequence, Collection, Iterable)
@@ -47,7 +44,7 @@ def from_json(hint: Any, value: Any) -> Any:
         return value
     hint = _unwrapped(hint)
     origin, arguments = get_origin(hint), get_args(hint)
-    if origin in (Union, types.UnionType):
+    if origin is Union:
         return _first_that_fits(_members(hint), value)
     if origin in _LISTS and arguments and isinstance(value, list):
         return _items([arguments[0]], value)
@@ -108,7 +105,7 @@ def _unwrapped(hint: Any) -> Any:
     origin: Any = get_origin(hint)
     if origin in (Annotated, Final):
         return _unwrapped(get_args(hint)[0])
-    if type(origin or hint).__name__ == "TypeAliasType":
+    if isinstance(origin or hint, TypeAliasType):
         return _unwrapped(_bound(hint.__value__, _variables(hint)))
     return _unwrapped(hint.__supertype__) if hasattr(hint, "__supertype__") else hint
 
@@ -116,7 +113,7 @@ def _unwrapped(hint: Any) -> Any:
 def _members(hint: Any) -> list[Any]:
     """The types of a union and of the unions in it, without None."""
     hint = _unwrapped(hint)
-    if get_origin(hint) in (Union, types.UnionType):
+    if get_origin(hint) is Union:
         return [member for one in get_args(hint) for member in _members(one)]
     return [] if hint is type(None) else [hint]
 
@@ -137,7 +134,7 @@ def _first_that_fits(hints: list[Any], value: Any) -> Any:
         try:
             if (converted := from_json(hint, value)) is not value:
                 return converted
-        except (TypeError, ValueError):
+        except TypeError, ValueError:
             continue
     return from_json(hints[-1], value)
 
@@ -249,8 +246,7 @@ def _instance(kind: Any, value: Any) -> Any:
 
 def _parse(kind: Any, text: str) -> Any:
     if kind in (datetime, date):
-        # JavaScript writes a Z, which Python 3.10 does not read.
-        return kind.fromisoformat(re.sub("Z$", "+00:00", text))
+        return kind.fromisoformat(text)
     try:
         return kind(text)
     except InvalidOperation:

@@ -1,15 +1,14 @@
 """The state of one client on the engine's thread, and the order in which the client ends."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json
 import ssl
 import weakref
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
+from . import _wire as wire
 from ._address import Address
 from ._answers import content_of
 from ._batcher import Batcher, Item
@@ -18,12 +17,9 @@ from ._engine import Engine
 from ._errors import ClientClosedError, ClientDrainingError, is_of_store
 from ._http import Http
 from ._lease_watcher import LeaseWatcher
+from ._leasing import Leasing
 from ._link import Link
 from ._publish_batcher import PublishBatcher
-
-if TYPE_CHECKING:
-    from . import _wire as wire
-    from ._leasing import Leasing
 
 _LAST_CALL_SECONDS = 3.0
 """How long a closing client waits for its last calls, such as the releases of its tasks."""
@@ -210,8 +206,9 @@ class Core:
 
     async def wait_for_last_calls(self, are_over: Callable[[], bool]) -> None:
         """Waits until `are_over()` is true, for at most `_LAST_CALL_SECONDS`. Checks it after each `let_go`."""
-        with contextlib.suppress(asyncio.TimeoutError):
-            await asyncio.wait_for(self._until(are_over), _LAST_CALL_SECONDS)
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(_LAST_CALL_SECONDS):
+                await self._until(are_over)
 
     async def _disconnect(self) -> int:
         await self.wait_for_last_calls(lambda: self._in_hand == 0)

@@ -7,8 +7,6 @@ new engine, and keeps none of its parent's connections and leases.
 A fork in C, such as that of uWSGI, runs no hooks of `os.register_at_fork`. So this module also compares process ids.
 """
 
-from __future__ import annotations
-
 import asyncio
 import atexit
 import concurrent.futures
@@ -23,18 +21,14 @@ from collections import deque
 from collections.abc import Callable, Coroutine
 from contextlib import ExitStack
 from operator import attrgetter
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import Any
 
 from ._errors import ClientClosedError, EbbmarkError
 from ._greenlets import isolate_running_loop
 from ._json import Duration, in_seconds
 from ._log import LogQueue, log
-
-if TYPE_CHECKING:
-    from ._lease import Lease
-    from ._lease_extender import LeaseExtender
-
-T = TypeVar("T")
+lazy from ._lease import Lease
+lazy from ._lease_extender import LeaseExtender
 
 _EXIT_SECONDS = 4.0
 """How long a process that ends waits for its clients to give back their tasks."""
@@ -111,7 +105,7 @@ class Engine:
                 self.loop.call_soon_threadsafe(self._work_off)
                 raise
 
-    def start(self, coroutine: Coroutine[Any, Any, T]) -> concurrent.futures.Future[T]:
+    def start[T](self, coroutine: Coroutine[Any, Any, T]) -> concurrent.futures.Future[T]:
         """Runs a coroutine on the engine's thread. Cancelling the future cancels the coroutine."""
         return signal_safe(asyncio.run_coroutine_threadsafe(coroutine, self.loop))
 
@@ -207,7 +201,7 @@ class _SignalSafeCondition(threading.Condition):
     __exit__: Any = property(attrgetter("_lock.__exit__"))
 
 
-def signal_safe(future: concurrent.futures.Future[T]) -> concurrent.futures.Future[T]:
+def signal_safe[T](future: concurrent.futures.Future[T]) -> concurrent.futures.Future[T]:
     """Protects a future's lock from exceptions of signal handlers. Use it for futures that the main thread touches."""
     future._condition.__class__ = _SignalSafeCondition
     return future
@@ -220,7 +214,7 @@ def check_wait() -> None:
         raise ClientClosedError if _engine.has_stopped else EbbmarkError("cannot wait on the client's own thread")
 
 
-async def awaited(future: concurrent.futures.Future[T]) -> T:
+async def awaited[T](future: concurrent.futures.Future[T]) -> T:
     """Awaits a future of the engine from the caller's own event loop."""
     notice_fork()
     if _engine is not None and _engine.has_stopped:
@@ -232,10 +226,10 @@ async def awaited(future: concurrent.futures.Future[T]) -> T:
         raise error.with_traceback(None) from None
 
 
-def wait_for(future: concurrent.futures.Future[T], timeout: Duration | None = None) -> T:
+def wait_for[T](future: concurrent.futures.Future[T], timeout: Duration | None = None) -> T:
     """Blocks until the future is done, and returns its result. Signal handlers run while this waits.
 
-    Raises concurrent.futures.TimeoutError if the future is not done after so many seconds.
+    Raises TimeoutError if the future is not done after so many seconds.
     """
     if timeout is None:
         check_wait()
@@ -246,12 +240,12 @@ def wait_for(future: concurrent.futures.Future[T], timeout: Duration | None = No
             return future.result(left if _SLICE_SECONDS is None else min(_SLICE_SECONDS, left or _SLICE_SECONDS))
         except EbbmarkError as error:
             raise error.with_traceback(None) from None
-        except concurrent.futures.TimeoutError:
+        except TimeoutError:
             if future.done() or (deadline is not None and time.monotonic() >= deadline):
                 raise
 
 
-def wait_or_cancel(call: concurrent.futures.Future[T]) -> T:
+def wait_or_cancel[T](call: concurrent.futures.Future[T]) -> T:
     """Like `wait_for`, but an interrupt cancels the call. Otherwise a drain would wait for it."""
     try:
         return wait_for(call)

@@ -1,13 +1,10 @@
 """The errors of this package, and predicates that classify them, for example as transient."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from datetime import timedelta
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
-if TYPE_CHECKING:
-    from .models import AttemptError
+lazy from .models import AttemptError
 
 
 class EbbmarkError(Exception):

@@ -7,8 +7,6 @@ asyncio does not tell when such a job ends, so this module wraps the event loop'
 names its executor goes straight to that executor. The jobs of asyncio tasks that a handler starts count as its own.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections import Counter
@@ -16,12 +14,12 @@ from collections.abc import Callable, Iterable
 from concurrent.futures import Executor, Future
 from contextlib import suppress
 from contextvars import ContextVar
-from typing import Any, TypeAlias
+from typing import Any
 
 from ._batcher import answer_to_come
 from ._engine import awaited
 
-Jobs: TypeAlias = dict[Future[Any], Executor | None]
+type Jobs = dict[Future[Any], Executor | None]
 """The unfinished jobs of a handler, each with its executor if that is known. Any thread may remove a job."""
 
 _jobs: ContextVar[Jobs] = ContextVar("ebbmark_jobs")

@@ -1,7 +1,5 @@
 """Describes a handler's error for the server: its class, code, status, causes and traceback, all bounded."""
 
-from __future__ import annotations
-
 import errno
 import re
 import traceback
@@ -92,8 +90,7 @@ def _read(value: object, *path: str) -> object:
 
 
 def _members(error: BaseException) -> Sequence[BaseException]:
-    is_group = any(kind.__name__ == "BaseExceptionGroup" for kind in type(error).__mro__)
-    return getattr(error, "exceptions", ()) if is_group else ()
+    return cast("BaseExceptionGroup", error).exceptions if isinstance(error, BaseExceptionGroup) else ()
 
 
 def causes_of(error: BaseException) -> Iterator[BaseException]:

@@ -4,8 +4,6 @@ They would inherit the worker's signal handler, which only starts a drain. A `mu
 with SIGTERM, and would wait for them for ever.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import sys

@@ -3,20 +3,15 @@
 A topic's limits hold for all workers together. So they keep the crawlers polite, and no crawler has to know the others.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Callable, Mapping
 from concurrent.futures import Future
-from typing import TYPE_CHECKING
 from urllib.parse import quote
 
+from . import _wire as wire
+from ._base import BaseClient
 from ._errors import invalid
 from ._publishing import publish
-
-if TYPE_CHECKING:
-    from . import _wire as wire
-    from ._base import BaseClient
 
 PATIENCE = 7 * 86_400.0
 """The `retry_for` of crawlers, in seconds. It is long, because a crawler has nothing else to do during an outage."""

@@ -5,8 +5,6 @@ All code would then seem to run in the client's loop: `asyncio.run` and each que
 """
 # pyright: reportPrivateUsage=false
 
-from __future__ import annotations
-
 import asyncio
 import sys
 

@@ -4,14 +4,11 @@ It is hand-written because it must half-close a connection while the answer is p
 a long poll. Tasks that the server has leased by then still arrive.
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import os
 import ssl
 import time
-from collections.abc import Awaitable
 
 from ._address import Address, is_loopback
 from ._connection import Connection
@@ -35,19 +32,6 @@ A proxy may take a half-close for an abort, and drop an answer that is on its wa
 
 def _basic(login: str) -> str:
     return f"Basic {base64.b64encode(login.encode()).decode()}"
-
-
-async def _run_within(work: Awaitable[None], seconds: float) -> None:
-    """Awaits the work with a time-out. Before Python 3.12, `asyncio.wait_for` can swallow a cancellation."""
-    running = asyncio.ensure_future(work)
-    try:
-        await asyncio.wait({running}, timeout=seconds)
-        if not running.done():
-            raise asyncio.TimeoutError
-        running.result()
-    finally:
-        if running.cancel():
-            await asyncio.wait({running})
 
 
 class Http:
@@ -111,7 +95,7 @@ class Http:
             try:
                 return await self._call(method, path, body, waits, stop)
             except ServerUnreachableError as error:
-                self._time_outs += isinstance(error.__cause__, (TimeoutError, asyncio.TimeoutError))
+                self._time_outs += isinstance(error.__cause__, TimeoutError)
                 raise
 
     async def _call(
@@ -191,17 +175,14 @@ class Http:
 
     async def _connect(self, loop: asyncio.AbstractEventLoop) -> Connection:
         connection = Connection(loop, self._tls, self.address.host, self._tunnel)
-
-        async def connect() -> None:
-            await loop.create_connection(
-                lambda: connection, self._peer.host, self._peer.port, happy_eyeballs_delay=0.25
-            )
-            await connection.ready
-
         try:
-            await _run_within(connect(), self._timeout)
+            async with asyncio.timeout(self._timeout):
+                await loop.create_connection(
+                    lambda: connection, self._peer.host, self._peer.port, happy_eyeballs_delay=0.25
+                )
+                await connection.ready
             return connection
-        except (OSError, ValueError, asyncio.TimeoutError, RuntimeError) as error:
+        except (OSError, ValueError, RuntimeError) as error:
             connection.close()
             what = str(error) or f"no connection within {self._timeout:g} s"
             if isinstance(error, ConnectionError) and error.errno is not None:

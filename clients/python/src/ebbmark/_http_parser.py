@@ -1,7 +1,5 @@
 """Reads an answer of HTTP/1.1 from the bytes that have arrived."""
 
-from __future__ import annotations
-
 import re
 from typing import NamedTuple
 

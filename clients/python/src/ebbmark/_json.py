@@ -1,7 +1,5 @@
 """Encodes the caller's values as JSON, and reports the path of a value that cannot be encoded."""
 
-from __future__ import annotations
-
 import base64
 import dataclasses
 import enum
@@ -12,12 +10,12 @@ import sys
 from collections.abc import Mapping
 from datetime import date, datetime, timedelta
 from decimal import Decimal
-from typing import Any, TypeAlias, cast
+from typing import Any, cast
 from uuid import UUID
 
 from ._errors import QueueError, invalid
 
-Duration: TypeAlias = float | timedelta
+type Duration = float | timedelta
 """Seconds, or a timedelta."""
 
 _LONG_NUMBER = re.compile(r"\d{16}")
@@ -82,7 +80,7 @@ def timestamp(value: datetime | None, path: str) -> int | None:
     """Converts a datetime to milliseconds since the Unix epoch."""
     if value is None or isinstance(value, datetime):
         return None if value is None else round(value.timestamp() * 1000)
-    raise invalid(path, repr(value), "a datetime", "datetime.now(timezone.utc) + timedelta(hours=1)")
+    raise invalid(path, repr(value), "a datetime", "datetime.now(UTC) + timedelta(hours=1)")
 
 
 def _plain(value: object) -> object:

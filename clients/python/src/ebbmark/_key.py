@@ -1,7 +1,5 @@
 """The API key of a client."""
 
-from __future__ import annotations
-
 import os
 import re
 from pathlib import Path

@@ -1,21 +1,16 @@
 """A lease as the client knows it, and the signal that tells a handler that its attempt has ended."""
 
-from __future__ import annotations
-
 import asyncio
 import concurrent.futures
 import contextlib
 import math
 import threading
 from collections.abc import Callable
-from typing import TYPE_CHECKING
 
+from . import _wire as wire
 from ._engine import signal_safe, wait_for
 from ._errors import AttemptEndedError
 from ._json import Duration, encode
-
-if TYPE_CHECKING:
-    from . import _wire as wire
 
 _WAIT_FOR_START_SHARE = 0.25
 """A task is released if a blocked event loop delays its start by this share of its time-out."""
@@ -46,7 +41,7 @@ class AbortSignal:
 
     def wait(self, timeout: Duration | None = None) -> bool:
         """Blocks until the signal aborts, at most so many seconds. Returns `aborted`. Use it in place of a sleep."""
-        with contextlib.suppress(concurrent.futures.TimeoutError):
+        with contextlib.suppress(TimeoutError):
             wait_for(self._ended, timeout)
         return self.aborted
 

@@ -1,13 +1,12 @@
 """Keeps the leases of one subscriber: extends them, settles them, and ends each attempt in one place."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 from concurrent.futures import Future
 from functools import partial
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
+from . import _wire as wire
 from ._batcher import Item, answer_to_come
 from ._errors import (
     AttemptEndedError,
@@ -23,10 +22,7 @@ from ._json import encode_fields
 from ._lease import Lease, safe_id
 from ._link import pause_after
 from ._log import log
-
-if TYPE_CHECKING:
-    from . import _wire as wire
-    from ._core import Core
+lazy from ._core import Core
 
 MOST_TASKS = 1000
 """The most tasks that one call may lease or extend."""

@@ -3,8 +3,6 @@
 On a slow link, a large answer arrives after the call's time-out or the end of its leases. Its tasks lose an attempt.
 """
 
-from __future__ import annotations
-
 import math
 
 _DOWNLOAD_SHARE = 0.25

@@ -4,18 +4,13 @@ A new lease needs a new poll. Cancelling the old one closes its connection, and 
 slow link, a busy worker would never get an answer. So a poll with new leases is short, and always runs to its end.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
-from typing import TYPE_CHECKING
 
 from ._errors import AttemptEndedError, EbbmarkError, is_too_large
 from ._json import encode
-
-if TYPE_CHECKING:
-    from ._core import Core
-    from ._lease import Lease
+from ._lease import Lease
+lazy from ._core import Core
 
 _TICK_SECONDS = 0.5
 _MIN_AGE_SECONDS = 0.25

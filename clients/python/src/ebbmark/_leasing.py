@@ -1,7 +1,5 @@
 """Leases tasks for one subscriber, and hands them to the callers that wait for one."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import random
@@ -9,7 +7,7 @@ import weakref
 from collections import deque
 from collections.abc import Callable, Sequence
 from concurrent.futures import Future
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
 from ._engine import signal_safe
 from ._errors import (
@@ -27,10 +25,8 @@ from ._lease_limit import LeaseLimit
 from ._link import pause_after, rest
 from ._log import log
 from ._presence import Presence
-
-if TYPE_CHECKING:
-    from ._core import Core
-    from ._topic import Topic
+from ._topic import Topic
+lazy from ._core import Core
 
 _WAIT_SECONDS = 20.0
 _SHORT_WAIT_SECONDS = 1.0

@@ -1,16 +1,11 @@
 """Retries calls after transient errors, with backoff."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
 
 from ._errors import ServerUnreachableError, is_passing
 from ._log import log
-
-T = TypeVar("T")
 
 _FIRST_PAUSE = 0.2
 _LONGEST_PAUSE = 2.0
@@ -34,7 +29,7 @@ class Link:
         self._round = 0
         self._pause: asyncio.Future[None] | None = None
 
-    async def call(
+    async def call[T](
         self,
         send: Callable[[], Awaitable[T]],
         *,

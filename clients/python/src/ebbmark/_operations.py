@@ -3,24 +3,20 @@
 Generated from the table of operations by `npm run generate:python`. Do not edit.
 """
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Mapping, Sequence
 from datetime import datetime
-from typing import Literal, TypeVar
+from typing import Literal
 
 from . import models
 from ._call import UNSET, Call, Unset, nullable
 from ._json import Duration
 from ._topic import AnyTopic
 
-T = TypeVar("T")
-
 
 class Operations(ABC):
     @abstractmethod
-    def _call(self, call: Call, output: type[T]) -> T: ...
+    def _call[T](self, call: Call, output: type[T]) -> T: ...
 
     def tasks(
         self,

@@ -1,14 +1,12 @@
 """Turns what a handler returned or raised into the settlements of its tasks."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 from collections.abc import Iterator, Sequence
 from concurrent.futures import CancelledError, Future
 from functools import partial
 from itertools import islice
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from ._batcher import answer_to_come
 from ._call import UNSET
@@ -17,13 +15,11 @@ from ._failure import causes_of
 from ._log import log
 from ._task import BaseTask
 
-T = TypeVar("T", bound=BaseTask[Any])
-
 _SETTLED = object()
 """Takes the place of an outcome that `settle_early` has used."""
 
 
-def fail_unreadable(tasks: list[T]) -> list[T]:
+def fail_unreadable[T: BaseTask[Any]](tasks: list[T]) -> list[T]:
     """Fails each task of a batch whose payload does not fit its class. Returns the other tasks.
 
     Inside the handler, that error would fail the whole batch. A batch of one task needs no such check.

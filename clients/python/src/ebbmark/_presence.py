@@ -1,19 +1,14 @@
 """Keeps a connection open, by which the server notices the death of a worker before its leases end."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import random
 import socket
-from typing import TYPE_CHECKING
 
 from ._errors import EbbmarkError, is_refusal
 from ._json import encode
 from ._log import log
-
-if TYPE_CHECKING:
-    from ._core import Core
+lazy from ._core import Core
 
 _NAME_BYTES = 128
 _CONNECTION_SECONDS = 86_400.0

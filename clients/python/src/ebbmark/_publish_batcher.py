@@ -1,20 +1,15 @@
 """Sends the publishes of all topics in a few calls: each task once, and in order within its topic."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections import OrderedDict, deque
 from collections.abc import Sequence
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING
 
+from . import _wire as wire
 from ._batcher import CALL_BYTES, Item, deliver
 from ._errors import ClientClosedError, QueueError, is_passing, is_too_large
-
-if TYPE_CHECKING:
-    from . import _wire as wire
-    from ._core import Core
+lazy from ._core import Core
 
 _CALLS = 4
 _CALL_TASKS = 1000

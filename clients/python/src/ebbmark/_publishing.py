@@ -1,29 +1,23 @@
 """Encodes a task for the server, and tracks the progress of `publish_many`."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Mapping
 from concurrent.futures import Future
 from contextlib import suppress
 from dataclasses import dataclass
 from datetime import datetime
-from typing import TYPE_CHECKING, Any, Literal, TypeAlias, TypedDict
+from typing import Any, Literal, TypedDict, Unpack
 
+from . import _wire as wire
 from ._batcher import Item, answer_to_come
 from ._convert import encode_payload
+from ._core import Core
 from ._errors import QueueError, invalid, is_refusal, queue_error
 from ._json import Duration as Duration
 from ._json import encode_fields, milliseconds, timestamp
-from ._topic import AnyTopic, Payload, Topic
+from ._topic import AnyTopic, Topic
 
-if TYPE_CHECKING:
-    from typing_extensions import Unpack
-
-    from . import _wire as wire
-    from ._core import Core
-
-OnDuplicate: TypeAlias = Literal["keep", "again", "replace", "debounce"]
+type OnDuplicate = Literal["keep", "again", "replace", "debounce"]
 
 _WINDOW_TASKS = 4000
 _WINDOW_BYTES = 8_000_000
@@ -48,7 +42,9 @@ class PublishOptions(TypedDict, total=False):
 class NewTask:
     """One task for `publish_many`, with the arguments of `publish`."""
 
-    def __init__(self, topic: str | Topic[Payload, Any], payload: Payload, **options: Unpack[PublishOptions]) -> None:
+    def __init__[Payload = Any](
+        self, topic: str | Topic[Payload, Any], payload: Payload, **options: Unpack[PublishOptions]
+    ) -> None:
         self.topic: AnyTopic = topic
         self.payload: Any = payload
         self.options = options

@@ -1,10 +1,8 @@
-"""A subtask is an asyncio task that a handler has started, for example through `gather` or `wait_for`.
+"""A subtask is an asyncio task that a handler has started, for example through `gather` or a `TaskGroup`.
 
 `sys.exit()` in a subtask stops the event loop, and the handler sees only a cancellation, as in any shutdown.
 A task factory finds the handler that has caused the exit, so that its attempt can fail.
 """
-
-from __future__ import annotations
 
 import asyncio
 import weakref

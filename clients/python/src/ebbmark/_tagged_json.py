@@ -5,8 +5,6 @@ Such values, and those that JSON lacks, become an object with one tag, such as `
 The adapters use this and not pickle: a program that can publish must not be able to run code in the workers.
 """
 
-from __future__ import annotations
-
 import json
 import math
 from collections import Counter, OrderedDict, deque

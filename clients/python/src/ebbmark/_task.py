@@ -1,13 +1,12 @@
 """A leased task, as handlers and loops see it."""
 
-from __future__ import annotations
-
 import time
 from concurrent.futures import Future
 from datetime import datetime, timedelta
 from functools import cached_property
-from typing import TYPE_CHECKING, Any, Generic, Protocol
+from typing import Any, Protocol
 
+from . import _wire as wire
 from ._batcher import answer_to_come
 from ._call import UNSET
 from ._convert import encode_payload, from_json, time_of
@@ -16,11 +15,7 @@ from ._errors import LeaseLostError
 from ._failure import failure_fields
 from ._json import Duration, decode_content, encode_content, encode_fields, milliseconds
 from ._lease import AbortSignal, Lease, safe_id
-from ._topic import Payload
-
-if TYPE_CHECKING:
-    from . import _wire as wire
-    from ._leasing import Leasing
+from ._leasing import Leasing
 
 _FROM_KEY = "idempotency-key:"
 """The prefix of the message ids that the server derives from an `Idempotency-Key` header."""
@@ -65,7 +60,7 @@ class LocalSettler:
             engine.submit(self._leasing.drop, self._lease, "the worker let go of the task without settling it")
 
 
-class BaseTask(Generic[Payload]):
+class BaseTask[Payload = Any]:
     """A task that a worker has leased. The client extends the lease until the task is settled."""
 
     def __init__(self, task: wire.LeasedTask, payload_type: object, settler: Settler) -> None:
@@ -138,7 +133,7 @@ class BaseTask(Generic[Payload]):
         return content + encode_fields(priority=priority)
 
 
-class Task(BaseTask[Payload]):
+class Task[Payload = Any](BaseTask[Payload]):
     """A leased task. Its methods raise AttemptEndedError if the attempt was aborted, for example by a time-out."""
 
     def success(self, result: object = None) -> None:
@@ -170,7 +165,7 @@ class Task(BaseTask[Payload]):
         wait_for(self._save_progress(position))
 
 
-class AsyncTask(BaseTask[Payload]):
+class AsyncTask[Payload = Any](BaseTask[Payload]):
     async def success(self, result: object = None) -> None:
         """See `Task.success`."""
         await awaited(self._success(result))

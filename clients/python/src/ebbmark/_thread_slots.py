@@ -1,7 +1,5 @@
 """Runs a worker's slots as threads. A slot is one unit of concurrency: it runs one handler at a time."""
 
-from __future__ import annotations
-
 import contextvars
 import threading
 import time
@@ -10,15 +8,15 @@ from concurrent.futures import Future
 from contextlib import AbstractContextManager, suppress
 from functools import partial
 from queue import SimpleQueue
-from typing import Any, TypeAlias, cast
+from typing import Any, cast
 
 from ._errors import ClientClosedError, ClientDrainingError
 from ._outcomes import fail_unreadable, outcomes_of, settle_all, settle_early
 from ._task import Task
 from ._worker import GRACE_SECONDS, TICK_SECONDS, Slot, Worker
 
-BatchHandler: TypeAlias = Callable[[Sequence[Task[Any]]], object]
-Runner: TypeAlias = AbstractContextManager[Callable[[], BatchHandler]]
+type BatchHandler = Callable[[Sequence[Task[Any]]], object]
+type Runner = AbstractContextManager[Callable[[], BatchHandler]]
 """A context that stays open as long as its slot. It yields a function that prepares and returns the handler."""
 
 

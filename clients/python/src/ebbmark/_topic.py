@@ -1,19 +1,11 @@
 """A topic together with the types of its payloads and results."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Generic, TypeAlias, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Generic, TypeForm, TypeVar, overload
 
-if TYPE_CHECKING:
-    # Defaults let untyped code pass strict checks. The standard library has them from Python 3.13 on.
-    import typing_extensions
-
-    Payload = typing_extensions.TypeVar("Payload", default=Any)
-    Result = typing_extensions.TypeVar("Result", default=Any)
-else:
-    Payload = TypeVar("Payload")
-    Result = TypeVar("Result")
+# Invariant. With type parameters, mypy infers covariance, and accepts any payload for any topic.
+Payload = TypeVar("Payload", default=Any)
+Result = TypeVar("Result", default=Any)
 
 
 @dataclass(frozen=True)
@@ -31,18 +23,13 @@ class Topic(Generic[Payload, Result]):
     result: type[Result] | None = None
 
     if TYPE_CHECKING:
-        # `A | B` is a `TypeForm`, but no `type`. The first signature serves type checkers that lack `TypeForm`.
+        # `A | B` is a `TypeForm`, but no `type`. One signature is not enough: mypy refuses it for `TypeForm[T] | None`.
         @overload
         def __init__(
             self, name: str, payload: type[Payload] | None = None, result: type[Result] | None = None
         ) -> None: ...
         @overload
-        def __init__(
-            self,
-            name: str,
-            payload: typing_extensions.TypeForm[Payload] = ...,
-            result: typing_extensions.TypeForm[Result] = ...,
-        ) -> None: ...
+        def __init__(self, name: str, payload: TypeForm[Payload] = ..., result: TypeForm[Result] = ...) -> None: ...
         def __init__(self, name: str, payload: object = None, result: object = None) -> None: ...
 
     def matches(self, name: str) -> bool:
@@ -50,7 +37,7 @@ class Topic(Generic[Payload, Result]):
         return name.startswith(self.name[:-1]) if self.name.endswith("*") else name == self.name
 
 
-AnyTopic: TypeAlias = str | Topic[Any, Any]
+type AnyTopic = str | Topic[Any, Any]
 
 
 def as_topic(topic: AnyTopic) -> Topic[Any, Any]:

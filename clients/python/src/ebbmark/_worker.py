@@ -1,18 +1,15 @@
 """A worker is one call of `run`. It has `concurrency` slots: threads or asyncio tasks that each run one handler."""
 
-from __future__ import annotations
-
 import math
 import threading
 import time
 import weakref
 from collections.abc import Generator, Sequence
 from concurrent.futures import Future
-from concurrent.futures import TimeoutError as FutureTimeoutError
 from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from ._batcher import answer_to_come
 from ._engine import check_wait, wait_for
@@ -25,11 +22,7 @@ from ._lease_extender import MOST_TASKS
 from ._leasing import Leasing, take_batch
 from ._log import log
 from ._task import BaseTask
-
-if TYPE_CHECKING:
-    from ._base import BaseSubscriber
-
-T = TypeVar("T")
+lazy from ._base import BaseSubscriber
 
 TICK_SECONDS = 0.25
 GRACE_SECONDS = 1.0
@@ -60,7 +53,7 @@ class Slot:
     tasks: Sequence[BaseTask[Any]] = ()
     """The tasks of the running handler."""
     leases: Sequence[Lease] = ()
-    jobs: Jobs = field(default_factory=Jobs)
+    jobs: Jobs = field(default_factory=lambda: {})
     is_calling: bool = False
     """Whether the handler is waiting for a call to the server. See `calling_queue`."""
     overdue_since: float | None = None
@@ -78,7 +71,7 @@ _handler_tasks: ContextVar[Sequence[BaseTask[Any]]] = ContextVar("ebbmark_tasks"
 """The tasks of the calling handler. Its slot may have newer ones, if this code has outlived the handler."""
 
 
-def wait_unless_abandoned(wait: Future[T]) -> T:
+def wait_unless_abandoned[T](wait: Future[T]) -> T:
     """Like `wait_or_cancel`, but in a handler it raises the signal's reason once the attempt has ended."""
     tasks = _handler_tasks.get()
     try:
@@ -86,7 +79,7 @@ def wait_unless_abandoned(wait: Future[T]) -> T:
         while tasks and not wait.done():
             if is_abandoned(tasks):
                 next(task for task in tasks if task.signal.aborted).signal.raise_if_aborted()
-            with suppress(FutureTimeoutError):
+            with suppress(TimeoutError):
                 wait_for(wait, TICK_SECONDS)
         return wait_for(wait)
     finally:

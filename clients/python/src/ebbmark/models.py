@@ -3,8 +3,6 @@
 Generated from the table of operations by `npm run generate:python`. Do not edit.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 from typing import Any, Literal

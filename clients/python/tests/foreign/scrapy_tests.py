@@ -65,20 +65,21 @@ class Reopened:
     async def create_scheduler(self, jobdir):
         crawler = MockCrawler(self.priority_queue_cls, None)
         crawler.settings.set("EBBMARK_CRAWL", jobdir)
+        crawler.engine._stop_mode = "graceful"
         crawler.engine._slot = SimpleNamespace(
             inprogress=set(), add_request=None, remove_request=None, nextcall=SimpleNamespace(schedule=lambda: None)
         )
         crawler.engine.scraper = SimpleNamespace(
             enqueue_scrape=None,
             call_spider_async=None,
-            handle_spider_error=None,
+            _handle_spider_error=None,
             start_itemproc_async=None,
             _process_spidermw_output_async=None,
         )
         crawler.engine.downloader.middleware = SimpleNamespace(middlewares=())
         crawler.extensions = SimpleNamespace(middlewares=())
         crawler.request_fingerprinter = build_from_crawler(RequestFingerprinter, crawler)
-        scheduler = build_from_crawler(self.scheduler_cls, crawler)
+        scheduler = self.scheduler_cls(crawler)  # `from_crawler` would take this idle crawler for the shell.
         await ensure_awaitable(scheduler.open(Spider.from_crawler(crawler, name="spider")))
         try:
             yield scheduler

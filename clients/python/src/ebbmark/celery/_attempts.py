@@ -6,8 +6,6 @@ listens to Celery's signals, and wraps the callbacks that the pool calls on each
 # Celery has no types.
 # pyright: basic
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable
 from functools import partial

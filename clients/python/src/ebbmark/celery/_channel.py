@@ -2,15 +2,13 @@
 # kombu has no types.
 # pyright: basic
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future
 from contextlib import contextmanager
 from functools import partial
 from threading import Lock
-from typing import TYPE_CHECKING, Any, TypeAlias
+from typing import Any
 
 from kombu.transport import virtual
 
@@ -34,9 +32,7 @@ from ._messages import (
 )
 from ._queues import count_waiting, purge
 from ._routing import bind_task_queues, matches, no_broadcasts
-
-if TYPE_CHECKING:
-    from ._transport import Transport
+lazy from ._transport import Transport
 
 _UNLIMITED = 10
 """How many messages a consumer without a `prefetch_count` prefetches."""
@@ -46,7 +42,7 @@ _MALFORMED = (LookupError, TypeError, ValueError, AttributeError)
 """The errors that Celery raises for a message with missing or wrong fields."""
 
 
-Leased: TypeAlias = tuple[Leasing, Lease]
+type Leased = tuple[Leasing, Lease]
 
 
 class Channel(virtual.Channel):  # type: ignore[misc]
@@ -235,10 +231,6 @@ class Channel(virtual.Channel):  # type: ignore[misc]
             self._settle(leased, "release")
         elif message := self._open(leased, name in self._unacknowledged):
             self._consume(self._consumers_by_queue[name], message)
-
-    @property
-    def has_unsettled(self) -> bool:
-        return bool(self._held)
 
     def _open(self, leased: Leased, no_ack: bool) -> Any:
         """Builds and tracks a task's message. If the task is unreadable, dead-letters it and returns None."""

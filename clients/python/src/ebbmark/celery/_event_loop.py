@@ -6,20 +6,11 @@ lock, and a process that is killed while it holds the lock stops all others.
 # kombu has no types.
 # pyright: basic
 
-from __future__ import annotations
-
 import socket
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
-if TYPE_CHECKING:
-    from ._transport import Transport
-
-ACK_POLL_SECONDS = 0.02
-"""The longest wait for events while messages are unsettled.
-
-Celery 5.4 to 5.6 sends the acknowledgements of other threads only between waits, which otherwise last a second or two.
-"""
+lazy from ._transport import Transport
 
 
 class EventLoopReader:
@@ -28,7 +19,6 @@ class EventLoopReader:
     def __init__(self, transport: Transport, hub: Any) -> None:
         self._transport = transport
         self._hub = hub
-        self._has_timer = False
         self._reader, self._writer = socket.socketpair()
         self._writer.setblocking(False)
         hub.add_reader(self._reader, self._deliver)
@@ -59,10 +49,3 @@ class EventLoopReader:
         finally:
             if not arrived.empty():
                 self.wake()
-        if not self._has_timer:
-            self._poll_acks()
-
-    def _poll_acks(self) -> None:
-        self._has_timer = any(channel.has_unsettled for channel in self._transport.channels or ())
-        if self._has_timer:
-            self._hub.call_later(ACK_POLL_SECONDS, self._poll_acks)

@@ -7,8 +7,6 @@ call on the stack. No message field identifies the call, since a caller can reus
 # kombu has no types.
 # pyright: basic
 
-from __future__ import annotations
-
 import sys
 from traceback import walk_stack
 from typing import Any

@@ -2,13 +2,11 @@
 # kombu has no types.
 # pyright: basic
 
-from __future__ import annotations
-
 import re
 import sys
 import time
 from collections.abc import Mapping
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from typing import Any
 
 from kombu.transport import virtual
@@ -70,9 +68,8 @@ def timing_of(queue: str, message: dict[str, Any]) -> dict[str, Any]:
 
 def _parse_eta(eta: str) -> datetime:
     """Parses an ISO time. Without a zone it is UTC, as in Celery; Python would assume local time."""
-    # Python 3.10 does not read a Z.
-    parsed = datetime.fromisoformat(eta.replace("Z", "+00:00"))
-    return parsed if parsed.tzinfo else parsed.replace(tzinfo=timezone.utc)
+    parsed = datetime.fromisoformat(eta)
+    return parsed if parsed.tzinfo else parsed.replace(tzinfo=UTC)
 
 
 def is_reply_queue(queue: str) -> bool:

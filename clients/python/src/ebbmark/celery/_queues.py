@@ -1,7 +1,5 @@
 """Counts and purges a queue of kombu. A name that ends in `*` stands for all topics with that prefix."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from typing import Any

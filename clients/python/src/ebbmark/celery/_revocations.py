@@ -7,8 +7,6 @@ has waited for its `rate_limit`.
 # kombu has no types.
 # pyright: basic
 
-from __future__ import annotations
-
 import time
 from datetime import timedelta
 from importlib import import_module

@@ -6,8 +6,6 @@ binding, so this module declares the app's queues before a publish.
 # kombu has no types.
 # pyright: basic
 
-from __future__ import annotations
-
 import sys
 from typing import Any
 

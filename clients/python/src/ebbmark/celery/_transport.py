@@ -5,8 +5,6 @@ A queue is a topic, and a message is a task. Kombu's classes for brokers without
 # kombu has no types.
 # pyright: basic
 
-from __future__ import annotations
-
 import queue
 from contextlib import ExitStack
 from typing import Any
@@ -21,8 +19,8 @@ from .._errors import ClientClosedError, EbbmarkError, QueueError, ServerUnreach
 from .._log import log
 from ._attempts import follow_attempts
 from ._channel import Channel
-from ._event_loop import ACK_POLL_SECONDS, EventLoopReader
-from ._messages import is_in_task, is_in_worker
+from ._event_loop import EventLoopReader
+from ._messages import is_in_task
 from ._revocations import DEFAULT_TOPIC, Revocations
 
 _END_SECONDS = 10.0
@@ -94,8 +92,6 @@ class Transport(virtual.Transport):  # type: ignore[misc]
         with ExitStack() as stack:
             for channel in self.channels or ():
                 stack.enter_context(channel.receiving())
-                if channel.has_unsettled and timeout is not None and is_in_worker():
-                    timeout = min(timeout, ACK_POLL_SECONDS)
             try:
                 self.arrived.get(timeout=timeout).deliver()
             except queue.Empty:

@@ -1,36 +1,30 @@
 """A request queue of Crawlee, as topics: one for each host."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 from collections.abc import Coroutine, Mapping, Sequence
 from concurrent.futures import Future
-from datetime import datetime, timezone
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
+from datetime import UTC, datetime
+from typing import Any, NamedTuple
 from urllib.parse import quote, urlsplit
 
 from crawlee import Request, RequestState
 from crawlee.storage_clients._base import RequestQueueClient
 from crawlee.storage_clients.models import AddRequestsResponse, ProcessedRequest, RequestQueueMetadata
 
+from .. import _wire as wire
+from .._async_client import AsyncSubscriber
 from .._batcher import answer_to_come
 from .._engine import awaited
 from .._errors import LeaseLostError, QueueError
 from .._failure import error_fields, failure_fields
+from .._frontier import Frontier
 from .._json import encode_content, encode_fields
+from .._leasing import Lease
 from .._log import log
 from .._publishing import refusal_of
 from .._tagged_json import TaggedJson
 from ._last_error import last_error
-
-if TYPE_CHECKING:
-    from .. import _wire as wire
-    from .._async_client import AsyncSubscriber
-    from .._frontier import Frontier
-    from .._leasing import Lease
-
-T = TypeVar("T")
 
 _BACK = 1
 """The priority of requests at the end of the queue. Those in front have a higher one."""
@@ -61,7 +55,7 @@ class EbbmarkRequestQueueClient(RequestQueueClient):
         self._subscriber = subscriber  # If it were garbage-collected, it would release its prefetched tasks.
         self._leasing = subscriber._use()
         self._name = name
-        self._opened_at = datetime.now(timezone.utc)
+        self._opened_at = datetime.now(UTC)
         self._in_progress: dict[tuple[str, str], _InProgress] = {}
         """The fetched requests, by unique key and URL. Requests for different hosts can have the same unique key."""
         self._fronts: dict[str, int] = {}
@@ -157,7 +151,6 @@ class EbbmarkRequestQueueClient(RequestQueueClient):
         exits. The request counts as abandoned once all `workers` have ended.
 
         workers: Crawlee's asyncio worker tasks at the time of the fetch. One of them handles the request.
-            `current_task` cannot tell which, because `wait_for` may run the fetch in another asyncio task.
         """
         if not lease.is_open:
             return
@@ -182,7 +175,7 @@ class EbbmarkRequestQueueClient(RequestQueueClient):
         kind, fields = ("ack", b"") if failure is None else ("nack", failure_fields(failure, is_final=True))
         if lease is None or not await self._settle(lease, kind, fields):
             return None
-        request.handled_at = request.handled_at or datetime.now(timezone.utc)
+        request.handled_at = request.handled_at or datetime.now(UTC)
         return _processed(request, True, True)
 
     async def reclaim_request(self, request: Request, *, forefront: bool = False) -> ProcessedRequest | None:
@@ -220,7 +213,7 @@ class EbbmarkRequestQueueClient(RequestQueueClient):
     # ── the queue as a whole ────────────────────────────────────────────────────────────────────────────────────────
 
     async def get_metadata(self) -> RequestQueueMetadata:
-        now = datetime.now(timezone.utc)
+        now = datetime.now(UTC)
         counts = await self._run(self._frontier.counts())
         pending = counts["ready"] + counts["delayed"] + counts["leased"]
         return RequestQueueMetadata(
@@ -267,7 +260,7 @@ class EbbmarkRequestQueueClient(RequestQueueClient):
 
     # ── calls ───────────────────────────────────────────────────────────────────────────────────────────────────────
 
-    async def _run(self, coroutine: Coroutine[Any, Any, T]) -> T:
+    async def _run[T](self, coroutine: Coroutine[Any, Any, T]) -> T:
         """Runs a coroutine on the client's thread."""
         return await awaited(self._leasing.core.engine.start(coroutine))
 
@@ -318,7 +311,7 @@ def _request_of(task: Mapping[str, Any]) -> Request:
     request = Request.model_validate(fields)
     request.user_data.update(assigned)
     if task.get("state") == "done":
-        request.handled_at = datetime.fromtimestamp(task["settledAt"] / 1000, timezone.utc)
+        request.handled_at = datetime.fromtimestamp(task["settledAt"] / 1000, UTC)
     return request
 
 

@@ -3,18 +3,14 @@
 A retry or a redirect is a copy of a request to which the downloader has added its user agent, time-out and proxy.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from scrapy import Request
+from scrapy.crawler import Crawler
 from scrapy.downloadermiddlewares.defaultheaders import DefaultHeadersMiddleware
 from scrapy.downloadermiddlewares.downloadtimeout import DownloadTimeoutMiddleware
 from scrapy.downloadermiddlewares.httpproxy import HttpProxyMiddleware
 from scrapy.downloadermiddlewares.useragent import UserAgentMiddleware
-
-if TYPE_CHECKING:
-    from scrapy.crawler import Crawler
 
 _ADDING_DEFAULTS = (DefaultHeadersMiddleware, DownloadTimeoutMiddleware, UserAgentMiddleware)
 

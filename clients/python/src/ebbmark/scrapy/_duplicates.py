@@ -1,29 +1,38 @@
 """Decides which requests are the same. The server filters by message id, and a cache saves most of those calls."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections import Counter, OrderedDict
-from typing import TYPE_CHECKING
+from typing import Any
 from weakref import WeakKeyDictionary
 
-from scrapy.utils.request import RequestFingerprinter
+from scrapy import Request
+from scrapy.utils.request import RequestFingerprinter, RequestFingerprinterProtocol
 
-if TYPE_CHECKING:
-    from scrapy import Request
-    from scrapy.utils.request import RequestFingerprinterProtocol
-
-    from .. import _wire as wire
+from .. import _wire as wire
 
 _CACHED_KEYS = 50_000
 _STARTED = "_ebbmark_started"
 """Marks a start request that Scrapy has dequeued. Its retries and redirects copy `meta`, but are not start requests."""
+_SKIP_ONCE = "skip_dupefilter_once"
+"""Scrapy marks a retry with this. It acts like `dont_filter`, but the request's redirects must not inherit it."""
 
 
 def is_start(request: Request) -> bool:
     """Whether a request comes straight from the spider's `start`."""
     return bool(request.meta.get("is_start_request")) and _STARTED not in request.meta
+
+
+def _is_filtered(request: Request) -> bool:
+    return not (request.dont_filter or request.meta.get(_SKIP_ONCE))
+
+
+def _stable_part(payload: dict[str, Any]) -> dict[str, Any]:
+    """Omits the values that Scrapy chooses anew in each run: the ids of requests, and the end of a delay."""
+    stable = {name: value for name, value in payload.items() if name not in ("id", "parent_id")}
+    if "meta" in stable:
+        stable["meta"] = {name: value for name, value in stable["meta"].items() if name != "_delay_deadline"}
+    return stable
 
 
 class _Source:
@@ -38,8 +47,8 @@ class _Source:
         self._counts: Counter[bytes] = Counter()
         """How often each request has occurred. Never evicted, because a restarted count would repeat a message id."""
 
-    def next_id(self, payload: object) -> str:
-        key = hashlib.sha256(json.dumps([self._name, payload]).encode()).digest()
+    def next_id(self, payload: dict[str, Any]) -> str:
+        key = hashlib.sha256(json.dumps([self._name, _stable_part(payload)]).encode()).digest()
         self._counts[key] += 1
         return f"unfiltered:{key.hex()}:{self._counts[key]}"
 
@@ -57,7 +66,7 @@ class Duplicates:
 
     def is_known(self, request: Request) -> bool:
         """Records a request, and returns whether this crawler has seen it recently."""
-        if request.dont_filter:
+        if not _is_filtered(request):
             return False
         # Uses the URL as the key of a plain GET. Most links are duplicates, and their fingerprints took 7% of a crawl.
         is_link = request.method == "GET" and not request.body and "verbatim_url" not in request.meta
@@ -70,22 +79,23 @@ class Duplicates:
 
     def check_url(self, request: Request) -> None:
         """Raises ValueError if the URL has no fingerprint. Scrapy caches the result for `message_id`."""
-        if not request.dont_filter:
+        if _is_filtered(request):
             self._fingerprint(request)
 
-    def message_id(self, request: Request, payload: object) -> str | None:
-        if not request.dont_filter:
+    def message_id(self, request: Request, payload: dict[str, Any]) -> str | None:
+        if _is_filtered(request):
             return self._fingerprint(request)
         source = self._start if is_start(request) else self._links.pop(request, None)
         return source.next_id(payload) if source else None
 
     def mark_started(self, request: Request, task: wire.LeasedTask) -> None:
         self._pages[request] = _Source(f"{task['topic']} {task['id']} {task['enqueuedAt']}")
+        request.meta.pop(_SKIP_ONCE, None)
         if request.meta.get("is_start_request"):
             request.meta[_STARTED] = True
 
     def mark_link(self, link: Request, page: Request | None) -> None:
-        if link.dont_filter and page is not None and page in self._pages:
+        if not _is_filtered(link) and page is not None and page in self._pages:
             self._links[link] = self._pages[page]
 
     def _fingerprint(self, request: Request) -> str:

@@ -1,24 +1,20 @@
 """Finds the pages that have failed for good. Scrapy has no signal for a failed download, or for `CloseSpider`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any
+from typing import Any
 from weakref import WeakKeyDictionary
 
-from scrapy import signals
+from scrapy import Request, signals
+from scrapy.crawler import Crawler
 from scrapy.exceptions import CloseSpider, IgnoreRequest, StopDownload
 from scrapy.http import Response
 from scrapy.spidermiddlewares.httperror import HttpError
 from scrapy.utils.url import url_is_from_any_domain
 
-if TYPE_CHECKING:
-    from scrapy import Request
-    from scrapy.crawler import Crawler
-
 FINAL = (304, 404, 410)
 """HTTP statuses that are final for a page. Other errors, such as a 403 for a ban, may hide a page that exists."""
 _FAILURES = ("max redirections reached", "Forbidden by robots.txt")
+_LIMITS = ("DOWNLOAD_MAXSIZE", "COMPRESSION_MAX_ENCODINGS")
 
 
 class Failures:
@@ -36,7 +32,7 @@ class Failures:
         scraper: Any = crawler.engine.scraper
         self._enqueue_scrape, scraper.enqueue_scrape = scraper.enqueue_scrape, self._on_downloaded
         self._call_spider, scraper.call_spider_async = scraper.call_spider_async, self._on_call_spider
-        self._handle_spider_error, scraper.handle_spider_error = scraper.handle_spider_error, self._on_spider_error
+        self._handle_spider_error, scraper._handle_spider_error = scraper._handle_spider_error, self._on_spider_error
         self._process_item, scraper.start_itemproc_async = scraper.start_itemproc_async, self._on_item
         crawler.signals.connect(self._on_item_error, signals.item_error)
 
@@ -93,10 +89,9 @@ class Failures:
             self._on_failed(request, f"status {error.response.status}")
         return self._call_spider(result, request, *others)
 
-    def _on_spider_error(self, failure: Any, request: Request, *others: object) -> Any:
-        error = failure.value
+    def _on_spider_error(self, error: BaseException, request: Request, *others: object) -> Any:
         self._on_failed(request, f"CloseSpider: {error.reason}" if isinstance(error, CloseSpider) else error)
-        return self._handle_spider_error(failure, request, *others)
+        return self._handle_spider_error(error, request, *others)
 
     def _on_item_error(self, failure: Any, response: object) -> None:
         self.fail_page(response, failure.value)
@@ -105,12 +100,12 @@ class Failures:
 def _is_on_purpose(error: BaseException) -> bool:
     """Whether a download was skipped or stopped on purpose.
 
-    Scrapy also raises IgnoreRequest for failures: too many redirects, and a compressed body that is too big.
+    Scrapy also raises IgnoreRequest for failures: too many redirects, and a compressed body that exceeds a limit.
 
     A page that robots.txt forbids counts as failed too, because that file may stem from an outage.
     """
     if isinstance(error, IgnoreRequest):
-        return str(error) not in _FAILURES and "DOWNLOAD_MAXSIZE" not in str(error)
+        return str(error) not in _FAILURES and not any(limit in str(error) for limit in _LIMITS)
     return isinstance(error, StopDownload)
 
 

@@ -1,7 +1,5 @@
 """Makes Scrapy's feeds (`-o items.jsonl`) survive a crash. The queue never hands out an acknowledged page again."""
 
-from __future__ import annotations
-
 import codecs
 import csv
 import mmap
@@ -9,19 +7,17 @@ import re
 from collections.abc import Iterable, Mapping
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, cast
+from typing import Any, cast
 from urllib.parse import urlparse
 
 from itemadapter import ItemAdapter
 from scrapy import Spider, signals
+from scrapy.crawler import Crawler
 from scrapy.exporters import CsvItemExporter
 from scrapy.extensions.feedexport import FeedExporter
 from w3lib.url import file_uri_to_path
 
 from .._log import log
-
-if TYPE_CHECKING:
-    from scrapy.crawler import Crawler
 
 _EXTENSION = "scrapy.extensions.feedexport.FeedExporter"
 _JSON_LINES = ("jsonlines", "jsonl", "jl")
@@ -69,16 +65,19 @@ class Feeds:
             if is_resumed:
                 _continue_later_files(exporter)
 
-    def export(self, item: object) -> None:
+    async def export(self, item: object) -> None:
         """Writes an item to all feeds, and flushes them. Raises OSError, or another error if a format refuses it."""
         for exporter in self._exporters:
             if len(exporter.slots) < len(exporter.feeds):  # pyright: ignore[reportUnknownMemberType, reportUnknownArgumentType]
                 raise OSError("Scrapy could not open the feed; its log above says why")
             # A slot is an open feed file. When an item fills a batch, `item_scraped` replaces that slot with a new one.
-            # The copy keeps the old slot for the flush below. Scrapy before 2.18 closes it only when the crawl ends.
-            slots = list(exporter.slots)
-            exporter.item_scraped(item, self._spider)
-            for slot in slots:
+            # The copy keeps the old slot for the flush below, because Scrapy closes it in the background.
+            earlier = list(exporter.slots)
+            await exporter.item_scraped(item, self._spider)
+            # Includes the new slots: another item may have replaced a slot while this one waited for Scrapy's lock.
+            for slot in dict.fromkeys([*earlier, *exporter.slots]):
+                if slot._skipped:
+                    raise OSError("the feed's file exists, and its mode is 'create'; set the mode to 'append'")
                 if slot.file is not None and "postprocessing" not in slot.feed_options and not slot.file.closed:
                     slot.file.flush()
                 self._warn_of_dropped_fields(slot, item)
@@ -132,13 +131,13 @@ def _continue_later_files(exporter: Any) -> None:
         slot = new_slot(*arguments, **options)
         start = slot.start_exporting
 
-        def check_and_start() -> None:
+        async def check_and_start() -> None:
             if slot.file is None:
                 try:
                     _continue_file(slot.uri, slot.feed_options, exporter)
                 except ValueError as error:
                     raise OSError(str(error)) from None  # An OSError stops the crawler, not only the page.
-            start()
+            await start()
 
         slot.start_exporting = check_and_start
         return slot

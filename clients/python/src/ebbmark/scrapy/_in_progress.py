@@ -1,7 +1,5 @@
 """Keeps Scrapy's set of requests in progress accurate. The scheduler acknowledges a page when it leaves that set."""
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import Any
 

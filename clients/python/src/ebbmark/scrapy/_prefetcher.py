@@ -1,25 +1,20 @@
 """Connects Scrapy's thread with the client's thread: leases requests ahead, and settles them in a safe order."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections import deque
 from collections.abc import Callable
 from concurrent.futures import Future
-from typing import TYPE_CHECKING
 
+from .. import _wire as wire
+from .._base import BaseSubscriber
 from .._batcher import answer_to_come
 from .._errors import ClientClosedError, ClientDrainingError, EbbmarkError
 from .._failure import failure_fields
+from .._frontier import Frontier
+from .._leasing import Lease, Leasing
 from .._log import log
 from .._publishing import refusal_of
-
-if TYPE_CHECKING:
-    from .. import _wire as wire
-    from .._base import BaseSubscriber
-    from .._frontier import Frontier
-    from .._leasing import Lease, Leasing
 
 _WAIT_SECONDS = 20.0
 _PAUSE_SECONDS = 0.1

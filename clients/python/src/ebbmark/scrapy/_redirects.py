@@ -4,19 +4,14 @@ A page that redirects counts as done, even if its target is a duplicate, offsite
 Only a person can tell an outage from a real answer.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Collection
 from weakref import WeakKeyDictionary
+
+from scrapy import Request
+from scrapy.http import Response
 
 from .._log import log
 from ._failures import FINAL
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Collection
-
-    from scrapy import Request
-    from scrapy.http import Response
 
 _REFRESH = "meta refresh"
 _TEMPORARY = (302, 303, 307, _REFRESH)

@@ -1,7 +1,5 @@
 """Writes Scrapy's requests as tagged JSON, and reads them back as they were."""
 
-from __future__ import annotations
-
 import dataclasses
 import sys
 from collections.abc import Callable
@@ -41,6 +39,7 @@ class RequestCodec(TaggedJson):
                 values[name] = self._name_of(request, name, value)
         if isinstance(text := request.meta.get("link_text"), str) and len(text) > _LONGEST_LINK_TEXT:
             values["meta"] = {**request.meta, "link_text": text[:_LONGEST_LINK_TEXT]}
+        values["id"] = request.id
         if "headers" in values:
             values["headers"] = dict(request.headers)
         if type(request) is not Request:
@@ -61,6 +60,7 @@ class RequestCodec(TaggedJson):
             # Bypasses the subclass's constructor, which would convert its arguments again, and reset its own fields.
             plain, request = request, kind.__new__(kind)
             Request.__init__(request, **{name: getattr(plain, name) for name in Request.attributes})
+            request._id = plain.id
         _set_fields(request, values.get("_fields", {}))
         return request
 

@@ -4,25 +4,26 @@ Scrapy calls it on the thread of its event loop, so nothing here waits. Requests
 thread, and the scheduler wakes Scrapy's engine when there is something for it to do.
 """
 
-from __future__ import annotations
-
 import asyncio
 from bisect import bisect_right
 from collections.abc import Callable
 from concurrent.futures import Future
 from functools import partial
-from typing import TYPE_CHECKING, Any, cast
+from typing import Any, Self, cast
 
-from scrapy import Request, signals
+from scrapy import Request, Spider, signals
 from scrapy.core.scheduler import BaseScheduler
 from scrapy.core.scheduler import Scheduler as MemoryScheduler
+from scrapy.crawler import Crawler
 from scrapy.utils.asyncio import call_later, is_asyncio_available
 from scrapy.utils.defer import deferred_from_coro
 from twisted.internet.defer import Deferred
 
+from .. import _wire as wire
 from .._client import Client
 from .._errors import ClientClosedError
 from .._frontier import PATIENCE, Frontier, limits_for
+from .._leasing import Lease
 from .._log import log
 from ._defaults import drop_defaults
 from ._duplicates import Duplicates, is_start
@@ -35,14 +36,6 @@ from ._requests import RequestCodec
 from ._sessions import Sessions
 from ._slots import drop_inherited_slot, mark_default_slot, slot_of
 
-if TYPE_CHECKING:
-    from scrapy import Spider
-    from scrapy.crawler import Crawler
-    from typing_extensions import Self
-
-    from .. import _wire as wire
-    from .._leasing import Lease
-
 _PRIORITIES = (-99, -9, -2, -1, 0, 1, 2, 10, 100)
 """For each Ebbmark priority from 1 to 9, the lowest Scrapy priority that maps to it."""
 _END_SECONDS = 60.0
@@ -52,6 +45,8 @@ _AHEAD_WITHOUT_LIMIT = 16
 
 class Scheduler(BaseScheduler):
     """Set `SCHEDULER = "ebbmark.scrapy.Scheduler"`. The page docs/scrapy.md has the other settings."""
+
+    supports_skip_dupefilter_once = True
 
     def __init__(self, crawler: Crawler) -> None:
         self.crawler = crawler
@@ -66,8 +61,8 @@ class Scheduler(BaseScheduler):
 
     @classmethod
     def from_crawler(cls, crawler: Crawler) -> Self:
-        if isinstance(getattr(crawler.engine, "start_time", None), float):
-            # Only `scrapy shell` starts the engine before the spider. It must not take the requests of the crawl.
+        if not crawler.crawling:
+            # `scrapy shell` opens a spider without a crawl. It must not take the requests of the crawl.
             return cast("Self", MemoryScheduler.from_crawler(crawler))
         return cls(crawler)
 
@@ -78,7 +73,7 @@ class Scheduler(BaseScheduler):
         self._slot: Any = getattr(self.crawler.engine, "_slot", None)
         if not hasattr(self._slot, "inprogress") or not hasattr(self._slot, "nextcall"):
             # The scheduler needs these internals, because Scrapy has no public way to tell that a request is done.
-            raise RuntimeError("ebbmark.scrapy.Scheduler does not know this release of Scrapy; use 2.14 to 2.19")
+            raise RuntimeError("ebbmark.scrapy.Scheduler does not know this release of Scrapy; use 2.20")
         count_downloads(self._slot)
         self._soon = _caller()
         self._codec = RequestCodec(spider)
@@ -143,8 +138,9 @@ class Scheduler(BaseScheduler):
 
     async def _end(self) -> None:
         try:
-            await asyncio.wait_for(self._prefetcher.end(), _END_SECONDS)
-        except asyncio.TimeoutError:
+            async with asyncio.timeout(_END_SECONDS):
+                await self._prefetcher.end()
+        except TimeoutError:
             log.warning("gave up settling requests after %g s; other crawlers will work on them again", _END_SECONDS)
         await self._client._use().close()
 
@@ -224,6 +220,8 @@ class Scheduler(BaseScheduler):
 
         A request leaves that set when Scrapy has scheduled all its links, and the pipelines have stored its items.
         """
+        if self.crawler.engine._stop_mode == "fast":
+            return  # After a second Ctrl-C, cancelled downloads leave that set too. `_end` releases their requests.
         for request in [request for request in self._working if request not in self._slot.inprogress]:
             self._prefetcher.done(self._working.pop(request))
 
@@ -233,9 +231,9 @@ class Scheduler(BaseScheduler):
             self._duplicates.mark_link(output, self._failures.request_of(response))
         await self._process_output(output, response)
 
-    def _store_item(self, item: object, response: object) -> None:
+    async def _store_item(self, item: object, response: object) -> None:
         try:
-            self._feeds.export(item)
+            await self._feeds.export(item)
         except OSError as error:
             self._stop("feed_failed", "failed to write a feed", error)
         except Exception as error:

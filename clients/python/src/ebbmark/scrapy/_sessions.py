@@ -3,17 +3,13 @@
 A payload only records that its request had cookies. Their values would give the session to each reader of the queue.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from scrapy import Request
+from scrapy.crawler import Crawler
 from scrapy.downloadermiddlewares.cookies import CookiesMiddleware
 
 from .._log import log
-
-if TYPE_CHECKING:
-    from scrapy.crawler import Crawler
 
 _MARK = "_had_cookies"
 _ADVICE = "if the site needs a login, log in when the spider opens (docs/scrapy.md), and start a new crawl"

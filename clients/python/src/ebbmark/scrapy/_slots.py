@@ -4,14 +4,8 @@ Scrapy writes a request's host into `meta` as its slot, and a redirect to anothe
 module resets it. In the wrong topic, the request would escape the rate limit and deduplication of its own host.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
-
+from scrapy import Request
 from scrapy.utils.httpobj import urlparse_cached
-
-if TYPE_CHECKING:
-    from scrapy import Request
 
 _SLOT = "download_slot"
 _DEFAULT_SLOT = "_ebbmark_default_slot"

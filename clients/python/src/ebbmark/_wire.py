@@ -3,9 +3,8 @@
 Generated from the table of operations by `npm run generate:python`. Do not edit.
 """
 
-from typing import Any, Literal, TypedDict
+from typing import Any, Literal, NotRequired, TypedDict
 
-from typing_extensions import NotRequired
 
 class Enqueued(TypedDict):
     id: str | None
@@ -14,6 +13,7 @@ class Enqueued(TypedDict):
     replaced: NotRequired[bool]
     code: NotRequired[str]
     detail: NotRequired[str]
+
 
 class LeasedTask(TypedDict):
     topic: str
@@ -32,6 +32,7 @@ class LeasedTask(TypedDict):
     enqueuedAt: int
     leaseId: str
     leaseUntil: int
+
 
 class Settled(TypedDict):
     leaseId: str
