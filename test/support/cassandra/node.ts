@@ -213,7 +213,7 @@ function yaml({ address, cqlPort, storagePort, seed, directory, settings = {} }:
 }
 
 const LOGBACK = `<configuration><appender name="OUT" class="ch.qos.logback.core.ConsoleAppender"><encoder>
-<pattern>%-5level %date{HH:mm:ss,SSS} %logger{20}: %msg%n</pattern></encoder></appender>
+<pattern>%-5level %date{HH:mm:ss.SSS} %logger{20}: %msg%n</pattern></encoder></appender>
 <root level="INFO"><appender-ref ref="OUT"/></root></configuration>
 `;
 
