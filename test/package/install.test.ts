@@ -3,7 +3,7 @@ import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { cp } from 'node:fs/promises';
 import { createRequire } from 'node:module';
-import { dirname, join, resolve } from 'node:path';
+import { join, resolve } from 'node:path';
 import { createInterface } from 'node:readline';
 import { type BuildOptions, build } from 'esbuild';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
@@ -28,24 +28,6 @@ afterAll(() => installed?.remove());
 
 test('npm installs it without a warning', () => {
   expect(installed.said).toBe('');
-});
-
-test('it runs the client on SQLite without any install script', async () => {
-  const cwd = dirname(await write('no-scripts/package.json', '{ "private": true }'));
-  const options = ['--prefer-offline', '--ignore-scripts', '--no-audit', '--no-fund'];
-  const { stderr } = await run('npm', ['install', installed.tarball, ...options], { cwd });
-  expect(stderr).toBe('');
-  const program = `
-    import { Client } from 'ebbmark/client';
-    import { openQueue } from 'ebbmark';
-    const queue = await openQueue({ store: 'sqlite:tasks.db' });
-    const client = new Client(queue);
-    void client.subscriber('mail/*').run(async () => 'sent');
-    console.log(await (await client.publisher().publish('mail/welcome', 1)).result());
-    await client.drain();
-    await queue.stop();`;
-  const { stdout } = await run(process.execPath, ['--input-type=module', '--eval', program], { cwd });
-  expect(stdout).toBe('sent\n');
 });
 
 /** What publint and are-the-types-wrong say of the tarball: whether each entry point is there, with the right types. */

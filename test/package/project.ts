@@ -1,6 +1,6 @@
 /** Packs Ebbmark as it would be published, and installs it into new projects. */
 import { execFile } from 'node:child_process';
-import { cp, mkdir, mkdtemp, readFile, rm, writeFile } from 'node:fs/promises';
+import { cp, mkdir, mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { dirname, join, resolve } from 'node:path';
 import { promisify } from 'node:util';
@@ -43,10 +43,9 @@ export async function install(
     (await run('npm', ['pack', '--silent', '--pack-destination', path], { cwd })).stdout.trim().split('\n').at(-1)!;
   const tarball = await pack(root);
   const others = await Promise.all(folders.map(async (folder) => `./${await pack(join(root, folder))}`));
-  // What has to be compiled was compiled for this machine already.
+  // Without scripts, because the package must need no compiler.
   const options = ['--prefer-offline', '--ignore-scripts', '--no-audit', '--no-fund'];
   const { stderr } = await run('npm', ['install', `./${tarball}`, ...others, ...packages, ...options], { cwd: path });
-  await copyCompiled('better-sqlite3', path);
   return {
     path,
     tarball: join(path, tarball),
@@ -55,13 +54,4 @@ export async function install(
     node: async (...args) => (await run(process.execPath, args, { cwd: path })).stdout,
     remove: () => rm(path, { recursive: true, force: true }),
   };
-}
-
-async function copyCompiled(name: string, project: string): Promise<void> {
-  const [ours, theirs] = [root, project].map((place) => join(place, 'node_modules', name)) as [string, string];
-  const version = async (place: string): Promise<string> =>
-    JSON.parse(await readFile(join(place, 'package.json'), 'utf8')).version;
-  if ((await version(ours)) === (await version(theirs))) {
-    await cp(join(ours, 'build'), join(theirs, 'build'), { recursive: true });
-  } else await run('npm', ['rebuild', name], { cwd: project });
 }
