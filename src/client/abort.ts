@@ -1,7 +1,4 @@
-/**
- * Helpers for waiting that stop early when an AbortSignal aborts. They avoid AbortSignal.any, because Node 20 can
- * garbage-collect a combined signal during a wait.
- */
+/** Helpers for waiting that stop early when an AbortSignal aborts. */
 
 /** A wait gives the queue at least this long to answer, so that even `timeoutMs: 0` finds finished work. */
 export const ANSWER_MS = 1_000;
