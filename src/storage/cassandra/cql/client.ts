@@ -14,6 +14,7 @@ import { type Access, type CassandraAddress, describeAddress } from './address.t
 import { keepHosts, onKeyspaceAltered, serializeRefreshes } from './control-connection.ts';
 import { datacentersOf, RingOrderPolicy } from './coordinator-policy.ts';
 import { coordinatorOf, isWorthAnotherTry, storeError, wasSilent } from './driver-errors.ts';
+import { closeOnFrameErrors } from './frame-errors.ts';
 import { systemRuntime } from './system-runtime.ts';
 
 /**
@@ -100,6 +101,7 @@ export class CqlClient {
       encoding: { copyBuffer: false },
     });
     keepHosts(this.#client);
+    closeOnFrameErrors();
     serializeRefreshes(this.#client, (err) => this.warn({ err }, 'failed to reconnect to Cassandra; will retry'));
   }
 
