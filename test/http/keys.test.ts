@@ -119,6 +119,14 @@ describe('a key that is revoked while its call waits', () => {
     expect(tasks).toMatchObject([{ topic: 'wait/a', attempt: 1 }]);
   });
 
+  it('is told so, even if no task arrives', async () => {
+    const { id, key } = await server.newKey({ roles: ['consume'], prefixes: ['empty/'] });
+    const polling = send('POST', '/v1/leases', key, { waitMs: 60_000 });
+    await eventually(() => server.queue.status().waiting === 1);
+    await server.queue.keys.revokeKey(id);
+    expectProblem(await polling, 401, 'unauthenticated');
+  });
+
   it('does not get the result', async () => {
     const { id, key } = await server.newKey({ roles: ['produce'] });
     const { id: task } = await server.queue.enqueue('result/a', { payload: 'secret' });

@@ -94,7 +94,7 @@ export class Leasing {
     const kept = tasks.length - excess;
     if (excess > 0) this.#discard(reply, queue, tasks.slice(kept));
     if (excess > 0 && kept === 0) throw this.#budgets.tooManyTasks();
-    if (kept > 0) {
+    if (kept > 0 || account.hasEnded) {
       await recheck().catch((error: unknown) => {
         this.#release(queue, tasks.slice(0, kept));
         throw error;
