@@ -131,6 +131,7 @@ export const ATTACKS: Readonly<Record<string, Attack>> = {
   'prefix-settings': { callers: 1, call: (evil, index) => evil.call(`PUT /v1${topic(`${index}/*`)}`, { weight: 2 }) },
 
   // ── Small calls that start long work
+  'empty-purges': { callers: 16, call: (evil) => evil.call(`DELETE /v1${topic('empty/*')}?forget=true`) },
   'text-search': {
     callers: 8,
     prepare: (evil) => evil.fill(10_000, () => ({ topic: 'evil/text', payload: 'aä'.repeat(1_000) })),

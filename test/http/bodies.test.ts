@@ -254,12 +254,24 @@ describe('a body in chunks of one byte', () => {
     socket.write('0\r\n\r\n');
   }
 
-  it('arrives unchanged if the chunks are sent together', async () => {
+  it('arrives unchanged if it is short', async () => {
     const payload = randomBytes(5_000).toString('hex');
     const raw = await sendRaw(server.port, head(`POST ${tasksPath('chunks')}`) + chunked(task(`"${payload}"`)));
     await raw.until(/^HTTP\/1.1 201/);
     raw.socket.destroy();
     expect(await server.queue.lease({ topics: ['chunks'] })).toMatchObject([{ payload }]);
+  });
+
+  it('Q10: is refused if it is long', async () => {
+    const raw = await sendRaw(server.port, head(`POST ${PATH}`) + chunked(task('1').padEnd(50_000)));
+    await raw.until(/^HTTP\/1.1 413.*tiny pieces/s);
+  });
+
+  it('Q10: closes its connection if it is long, even if no route reads it', async () => {
+    const raw = await sendRaw(server.port, head('GET /healthz'));
+    await raw.until(/^HTTP\/1.1 200/);
+    raw.socket.write(chunked(' '.repeat(50_000)));
+    await new Promise((closed) => raw.socket.once('close', closed));
   });
 
   it('Q10: is refused if many chunks arrive one by one', async () => {
@@ -268,11 +280,19 @@ describe('a body in chunks of one byte', () => {
     await raw.until(/^HTTP\/1.1 413.*tiny pieces/s);
   });
 
-  it('Q10: closes its connection even if no route reads it', async () => {
+  it('Q10: closes its connection if many chunks arrive one by one, even if no route reads it', async () => {
     const raw = await sendRaw(server.port, head('GET /healthz'));
     await raw.until(/^HTTP\/1.1 200/);
     await Promise.all([trickle(raw.socket), new Promise((closed) => raw.socket.once('close', closed))]);
   });
+});
+
+it('a long body in chunks of 512 bytes is read', async () => {
+  const chunks = task('1')
+    .padEnd(LIMIT)
+    .replace(/.{512}/g, '200\r\n$&\r\n');
+  const head = rawHead(`POST ${PATH}`, 'Transfer-Encoding: chunked');
+  await (await sendRaw(server.port, `${head}${chunks}0\r\n\r\n`)).until(/^HTTP\/1.1 201/);
 });
 
 it('Q10: compressed bytes count towards the limit, even if they decompress to nothing', async () => {

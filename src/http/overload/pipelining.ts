@@ -4,6 +4,7 @@
  */
 import type { IncomingMessage, Server, ServerResponse } from 'node:http';
 import type { Socket } from 'node:net';
+import { dropRest } from '../errors/lingering-close.ts';
 import type { Budgets } from './budgets.ts';
 import type { LongPolls } from './long-polls.ts';
 
@@ -44,6 +45,7 @@ export function limitPipelining(server: Server, budgets: Budgets | null, waits: 
   // Counts and refuses a request with an unknown `Expect` header. Node's own 417 answer would bypass `count`.
   server.on('checkExpectation', (request, response) => {
     count(request, response);
+    dropRest(request, response);
     response.writeHead(417).end();
   });
 }

@@ -1,6 +1,9 @@
 /**
  * A bounded request limits the pieces in which its body arrives (Q10). Node makes a Buffer for each TCP read. So a body
  * in pieces of one byte would take 200 times its size in memory, and seconds to read or discard.
+ *
+ * Node joins the HTTP chunks of one read, but parsing them still takes time. So the bytes that frame the chunks are
+ * limited too.
  */
 import { IncomingMessage } from 'node:http';
 import { QueueError } from '../../core/errors.ts';
@@ -8,18 +11,22 @@ import { lastAnswer } from '../errors/lingering-close.ts';
 
 /** A body may arrive in 4,096 pieces, plus one per 512 bytes. Usual TCP segments are larger than 512 bytes. */
 const PIECES = { free: 4_096, bytes: 512 };
+/** The framing of chunks may take 128 KiB, plus an eighth of the body. One read can add 64 KiB of the next request. */
+const FRAMING = { freeBytes: 128 * 1024, share: 1 / 8 };
 /** `push` passes on a body's first 64 pieces unchanged. After that, it joins up to 64 small pieces into one Buffer. */
 const JOINED_PIECES = 64;
 
 const TOO_MANY_PIECES = lastAnswer(
   new QueueError(
     'body-too-large',
-    `The body comes in more than ${PIECES.free} tiny pieces; send it at once, or in chunks of at least ${PIECES.bytes} bytes`,
+    `The body comes in thousands of tiny pieces; send it at once, or in chunks of at least ${PIECES.bytes} bytes`,
   ),
 );
 
 export class BoundedRequest extends IncomingMessage {
   readonly #unjoined: Buffer[] = [];
+  readonly #readBefore = this.socket.bytesRead;
+  #hasTooManyPieces = false;
   #pieces = 0;
   #bytes = 0;
 
@@ -32,6 +39,7 @@ export class BoundedRequest extends IncomingMessage {
     }
     this.#pieces++;
     this.#bytes += piece.length;
+    this.#hasTooManyPieces = this.#exceedsLimits();
     if (this.#hasTooManyPieces) {
       // Destroys the socket at once. Reading on until the client closes would mean parsing all remaining pieces.
       if (this.socket.writable) this.socket.write(TOO_MANY_PIECES);
@@ -48,8 +56,10 @@ export class BoundedRequest extends IncomingMessage {
     this.removeAllListeners('data').resume();
   }
 
-  get #hasTooManyPieces(): boolean {
-    return this.#pieces > PIECES.free + this.#bytes / PIECES.bytes;
+  #exceedsLimits(): boolean {
+    if (this.#pieces > PIECES.free + this.#bytes / PIECES.bytes) return true;
+    const framingBytes = this.socket.bytesRead - this.#readBefore - this.#bytes;
+    return framingBytes > FRAMING.freeBytes + FRAMING.share * this.#bytes && 'transfer-encoding' in this.headers;
   }
 
   #pushJoined(): boolean {
