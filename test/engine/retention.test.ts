@@ -50,6 +50,33 @@ test('a task whose ack the store has refused is not deleted', async () => {
   expect(await storedIds()).toEqual([1]);
 });
 
+test('Q5: restarts neither delay nor hasten the deletion of settled tasks behind open ones', async ({ server }) => {
+  const { segmentSize } = server.store;
+  await server.queue.configure('a', { retentionMs: RETENTION_MS });
+  const isStored = async (id: number) =>
+    (await server.store.readRange('task', { topic: 'a', tier: 5, id }, 1))[0]?.id === id;
+  // Each round fills two segments. The first keeps an open task, and the second is fully settled.
+  const settledIdOf = (round: number): number => (2 * round + 1) * segmentSize;
+  for (let round = 0; round < 5; round++) {
+    for (let sent = 0; sent < 2 * segmentSize; sent += 1_000) {
+      await server.queue.enqueue('a', Array(1_000).fill({ payload: 1 }));
+      const tasks = await server.queue.lease({ max: 1_000, leaseMs: 10 * RETENTION_MS });
+      await server.queue.settle({ ack: tasks.slice(sent === 0 ? 1 : 0).map(({ leaseId }) => ({ leaseId })) });
+    }
+    await server.restart();
+    await server.pass(0.4 * RETENTION_MS);
+  }
+  const rounds = [0, 1, 2, 3, 4];
+  expect(await Promise.all(rounds.map((round) => isStored(settledIdOf(round))))).toEqual([
+    false,
+    false,
+    false,
+    true,
+    true,
+  ]);
+  expect(await Promise.all(rounds.map((round) => isStored(2 * round * segmentSize)))).not.toContain(false);
+});
+
 test('a hundred million settled tasks behind one open task are deleted in bounded memory', async ({ server }) => {
   await server.queue.enqueue('a', { payload: 'open' });
   const [task] = await server.queue.lease({ leaseMs: 43_200_000 });

@@ -74,9 +74,10 @@ export class Retention {
   /** Returns the trim marks of a log that was just loaded. */
   storedMarks(log: Log, now: number): readonly TrimMark[] {
     const text = log.trimMarks ?? (log.completionCursor > log.trimmed ? `[${now},0]` : null);
+    if (text === null) return NO_MARKS;
     // Closes the last trim mark if its time window has ended. Otherwise the next settlement would move the open mark
     // forward in time, and delay the deletion of its tasks.
-    return text === null ? NO_MARKS : this.#closed(log, parseMarks(text, log.completionCursor, now), now);
+    return this.#closed(log, parseMarks(text, log.completionCursor, this.#settledSegments(log), now), now);
   }
 
   /** When the first tasks of a log can be deleted. Infinity: it has no settled tasks to delete. */

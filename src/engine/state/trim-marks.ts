@@ -24,25 +24,51 @@ export interface TrimMark {
 export const NO_MARKS: readonly TrimMark[] = [];
 export const NO_SEGMENTS: readonly number[] = [];
 
-/** How many numbers `formatMarks` stores for each mark: `at`, `spanMs` and `to`. */
+/** How many values `formatMarks` stores for each mark: `at`, `spanMs` and its position. */
 const FIELDS = 3;
+/**
+ * The most runs of neighbouring segments that are stored for a mark, so that checkpoints stay small. They are the last
+ * runs, because earlier marks have listed the first ones.
+ */
+const STORED_RUNS = 8;
 
-/** Returns the value of `CheckpointRow.trimMarks`. It omits the last `to`, which equals the completion cursor. */
+/** A mark's `to`. With settled segments, it is `[to, first, last, …, first, last]`: one pair for each run. */
+type Position = number | readonly number[];
+
+function positionOf({ to, segments }: TrimMark): Position {
+  const runs: number[] = [];
+  for (const segment of segments ?? NO_SEGMENTS) {
+    if (runs.at(-1) === segment - 1) runs[runs.length - 1] = segment;
+    else runs.push(segment, segment);
+  }
+  return runs.length === 0 ? to : [to, ...runs.slice(-2 * STORED_RUNS)];
+}
+
+const isInRuns = (runs: readonly number[], segment: number): boolean =>
+  runs.some((first, at) => at % 2 === 0 && first <= segment && segment <= runs[at + 1]!);
+
+/** Returns the value of `CheckpointRow.trimMarks`. It omits the last position, which follows from the cursors. */
 export const formatMarks = (marks: readonly TrimMark[]): string | null =>
-  marks.length === 0 ? null : JSON.stringify(marks.flatMap(({ at, spanMs, to }) => [at, spanMs, to]).slice(0, -1));
+  marks.length === 0
+    ? null
+    : JSON.stringify(marks.flatMap((mark) => [mark.at, mark.spanMs, positionOf(mark)]).slice(0, -1));
 
-/** Parses `CheckpointRow.trimMarks`, as written by `formatMarks`. The last mark's window counts as still open. */
-export function parseMarks(text: string, completionCursor: number, now: number): readonly TrimMark[] {
-  const numbers = JSON.parse(text) as readonly number[];
-  return Array.from({ length: Math.ceil(numbers.length / FIELDS) }, (_, index) => {
-    const [at = now, spanMs = 0, to] = numbers.slice(FIELDS * index);
+/**
+ * Parses `CheckpointRow.trimMarks`, as written by `formatMarks`. The last mark's window counts as still open.
+ * @param settled the segments that are fully settled now. A mark gets no others, whatever is stored
+ */
+export function parseMarks(
+  text: string,
+  completionCursor: number,
+  settled: readonly number[],
+  now: number,
+): readonly TrimMark[] {
+  const values = JSON.parse(text) as readonly Position[];
+  return Array.from({ length: Math.ceil(values.length / FIELDS) }, (_, index) => {
+    const [at = now, spanMs = 0, to, ...runs] = values.slice(FIELDS * index, FIELDS * (index + 1)).flat();
+    const segments = runs.length === 0 ? NO_SEGMENTS : settled.filter((segment) => isInRuns(runs, segment));
     // Caps the time at now. It lies in the future if the clock was ahead when it was stored.
-    return {
-      at: Math.min(at, now),
-      spanMs,
-      to: to ?? completionCursor,
-      segments: to === undefined ? null : NO_SEGMENTS,
-    };
+    return { at: Math.min(at, now), spanMs, to: to ?? completionCursor, segments: to === undefined ? null : segments };
   });
 }
 
@@ -64,11 +90,14 @@ export function areMarksAhead(text: string | null, now: number): boolean {
 export function areMarksValid(text: string | null, maxId: number): boolean {
   if (text === null) return true;
   try {
-    const numbers = JSON.parse(text) as readonly number[];
-    const isId = (value: number): boolean => Number.isInteger(value) && value <= maxId;
+    const values = JSON.parse(text) as readonly Position[];
+    const isPosition = (position: Position): boolean => {
+      const numbers = [position].flat();
+      return numbers.length % 2 === 1 && numbers.every(Number.isInteger) && numbers[0]! <= maxId;
+    };
     return (
-      numbers.length % FIELDS === 2 &&
-      numbers.every((value, at) => (at % FIELDS < 2 ? Number.isFinite(value) : isId(value)))
+      values.length % FIELDS === 2 &&
+      values.every((value, at) => (at % FIELDS < 2 ? Number.isFinite(value) : isPosition(value)))
     );
   } catch {
     return false;
