@@ -27,8 +27,8 @@ export const NO_SEGMENTS: readonly number[] = [];
 /** How many values `formatMarks` stores for each mark: `at`, `spanMs` and its position. */
 const FIELDS = 3;
 /**
- * The most runs of neighbouring segments that are stored for a mark, so that checkpoints stay small. They are the last
- * runs, because earlier marks have listed the first ones.
+ * The most runs of neighbouring segments that are stored for a mark, so that checkpoints stay small. The last runs are
+ * kept. If open tasks split the newest segments into more runs, a restart forgets the older ones, and they stay stored.
  */
 const STORED_RUNS = 8;
 
