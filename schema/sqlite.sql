@@ -108,7 +108,7 @@ CREATE TABLE producer (
   keep_until INTEGER NOT NULL,         -- The store may delete the row after this time.
   value TEXT NOT NULL,                 -- For each task its sequence number, a checksum and its result, as JSON.
   PRIMARY KEY (name, shard)
-) STRICT, WITHOUT ROWID;
+) STRICT;
 
 -- Delayed tasks, by topic and due time. A task moves to the table task when it falls due or ends.
 CREATE TABLE delayed (

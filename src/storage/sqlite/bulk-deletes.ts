@@ -1,4 +1,8 @@
-/** Deletes trimmed tasks and expired rows in bulk: many rows per statement, without checking their versions. */
+/**
+ * Deletes trimmed tasks and expired rows in bulk: many rows per statement, without checking their versions.
+ *
+ * These statements find their rows by rowid. For `(a, b) IN (SELECT …)`, SQLite 3.55 may scan the whole table.
+ */
 import type { Database, Statement } from 'better-sqlite3';
 import type { FittedTrim, TrimmedRange } from '../store.ts';
 import { LIMIT } from './table-rows.ts';
@@ -20,20 +24,18 @@ export class BulkDeletes {
   readonly #producers: Statement;
 
   constructor(db: Database) {
-    const inRange = 'FROM task WHERE topic = ? AND tier = ? AND id >= ? AND id < ?';
+    const inRange = 'WHERE topic = ? AND tier = ? AND id >= ? AND id < ?';
     const isLarge = "(substr(payload, 1, 1) = '#' OR substr(result, 1, 1) = '#')";
-    const expire = (table: string, key: string): Statement => {
-      const expired = `SELECT ${key} FROM ${table} WHERE keep_until <= ? ORDER BY keep_until ${LIMIT}`;
-      return db.prepare(`DELETE FROM ${table} WHERE (${key}) IN (${expired})`);
-    };
+    const expire = (table: string): Statement =>
+      db.prepare(`DELETE FROM ${table} WHERE keep_until <= ? ORDER BY keep_until ${LIMIT}`);
     const bytes = ['metadata', 'history', 'progress', 'result', 'payload'].map(bytesOf).join(' + ');
-    this.#largeTasks = db.prepare(`SELECT id, ${bytes} AS bytes ${inRange} AND bytes >= ${BYTES_PER_ROW} ORDER BY id`);
-    this.#tasks = db.prepare(`DELETE ${inRange}`);
-    this.#content = db.prepare(
-      `DELETE FROM content WHERE (topic, uid) IN (SELECT topic, uid ${inRange} AND ${isLarge})`,
-    );
-    this.#messages = expire('message', 'topic, key');
-    this.#producers = expire('producer', 'name, shard');
+    this.#largeTasks = db.prepare(`SELECT id, ${bytes} AS bytes FROM task ${inRange} AND bytes >= ${BYTES_PER_ROW} ORDER BY id`);
+    this.#tasks = db.prepare(`DELETE FROM task ${inRange}`);
+    // CROSS JOIN makes SQLite begin with the tasks.
+    const content = `SELECT content.rowid FROM task CROSS JOIN content USING (topic, uid) ${inRange} AND ${isLarge}`;
+    this.#content = db.prepare(`DELETE FROM content WHERE rowid IN (${content})`);
+    this.#messages = expire('message');
+    this.#producers = expire('producer');
     this.hasContent = db.prepare('SELECT 1 FROM content LIMIT 1').get() !== undefined;
   }
 

@@ -1,7 +1,7 @@
 /** The format of a store file: the numbers in its header, the tables of `tables.ts`, and the driver's own tables. */
 import type { Database } from 'better-sqlite3';
 import { type ColumnDefinition, createTable, type TableDefinition } from '../create-table.ts';
-import { type Column, snakeCase, TABLES, type Table } from '../tables.ts';
+import { type Column, expires, snakeCase, TABLES, type Table } from '../tables.ts';
 
 /** The `application_id` in the file's header: "Ebbk". */
 export const APPLICATION_ID = 0x4562626b;
@@ -33,8 +33,8 @@ function definitionOf(table: Table): TableDefinition {
   });
   if (table === 'task') columns.push(SPARE);
   // Tables with a `uid` keep their rowid, which stores rows in order of arrival. Tasks that arrive together then share
-  // pages, so a commit writes fewer pages.
-  const options = 'uid' in TABLES[table].columns ? 'STRICT' : 'STRICT, WITHOUT ROWID';
+  // pages, so a commit writes fewer pages. Expired rows are deleted by their rowid.
+  const options = 'uid' in TABLES[table].columns || expires(table) ? 'STRICT' : 'STRICT, WITHOUT ROWID';
   return { name: snakeCase(table), about, columns, key: key.map(snakeCase).join(', '), options };
 }
 
