@@ -1,5 +1,6 @@
 /** API keys over HTTP: their creation and revocation, their rates, and their prefixes. */
 import { describe, expect, it } from 'vitest';
+import type { LeasedTask } from '../../src/api/queue.ts';
 import { RateLimits } from '../../src/http/overload/rate-limits.ts';
 import { type Answer, bearer, eventually, expectProblem, serverForFile, tasksPath } from './support/server.ts';
 
@@ -136,6 +137,19 @@ describe('a key that is revoked while its call waits', () => {
     const answer = await waiting;
     expectProblem(answer, 401, 'unauthenticated');
     expect(answer.text).not.toContain('secret');
+  });
+
+  it('does not get a result that arrives right after the revocation', async () => {
+    const { id, key } = await server.newKey({ roles: ['produce'] });
+    const { id: task } = await server.queue.enqueue('result/b', { payload: 1 });
+    const [{ leaseId }] = (await server.queue.lease({ topics: ['result/b'] })) as [LeasedTask];
+    const waiting = send('GET', `${tasksPath('result/b')}/${task}?waitMs=60000`, key);
+    await eventually(() =>
+      server.server.budgets.accounts.list().some((one) => one.key?.id === id && one.holds('tasks') > 0),
+    );
+    await server.queue.keys.revokeKey(id);
+    await server.queue.settle({ ack: [{ leaseId, result: 'secret' }] });
+    expectProblem(await waiting, 401, 'unauthenticated');
   });
 });
 

@@ -55,9 +55,7 @@ declare module 'fastify' {
   }
 }
 
-/**
- * If a GET request takes longer than this, the server checks its key again. The key may have been revoked meanwhile.
- */
+/** After a GET request of this length, the server refreshes its cache of keys before it checks the key again. */
 const LONG_MS = 1_000;
 
 /**
@@ -134,12 +132,11 @@ export function controlAccess(
     const { key } = request.caller;
     done(key === null || accessOf(request) === 'servers' || keys.isValidInCache(key) ? undefined : unauthenticated());
   });
-  // Checks the key again before answering a slow read. Writes are exempt: the caller must learn that its change was
-  // made.
+  // Checks the key again before answering a read. Writes are exempt: the caller must learn that its change was made.
   app.addHook('preSerialization', async (request, reply, payload) => {
-    const { key, account, since, recheck } = request.caller;
-    const isLong = key !== null && performance.now() - since > LONG_MS;
-    if ((isLong || account.hasEnded) && request.method === 'GET' && reply.statusCode < 400) await recheck();
+    const { key, since, recheck } = request.caller;
+    if (key === null || request.method !== 'GET' || reply.statusCode >= 400) return payload;
+    if (performance.now() - since > LONG_MS || !keys.isValidInCache(key)) await recheck();
     return payload;
   });
 }
