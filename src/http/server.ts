@@ -274,7 +274,8 @@ const statusCache = (queue: Queue, budgets: Budgets | null, logLinesDropped: (()
     readStatus(queue, definedFields({ budgets: budgets?.usage(), logLinesDropped: logLinesDropped?.() })),
   );
 
-const withoutBase = (url: string, base: string): string =>
+/** Removes the base path from the URL of a request. */
+export const withoutBase = (url: string, base: string): string =>
   base !== '' && url.startsWith(base) && /^[/?]|^$/.test(url.slice(base.length))
     ? url.slice(base.length).replace(/^(?!\/)/, '/')
     : url;

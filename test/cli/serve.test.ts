@@ -3,16 +3,19 @@ import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { existsSync } from 'node:fs';
 import { readFile, stat, writeFile } from 'node:fs/promises';
-import { createServer } from 'node:net';
+import { createServer, type Socket } from 'node:net';
 import { join } from 'node:path';
 import Database from 'better-sqlite3';
 import { describe, expect, it, onTestFinished } from 'vitest';
 import { writeServerRecord } from '../../src/cli/server/pid-file.ts';
 import { rawGet, rawPost, sendRaw } from '../http/support/server.ts';
+import { freePort } from '../support/free-port.ts';
+import { listen } from '../support/listen.ts';
 import { tasksOf } from '../support/queue.ts';
+import { kill } from '../support/server-process.ts';
 import { tempDirForFile, tempStore } from '../support/temp.ts';
 import { failed, storeWith } from './support/commands.ts';
-import { run } from './support/run.ts';
+import { run, start } from './support/run.ts';
 import { type Served, serveWith } from './support/servers.ts';
 
 const directory = tempDirForFile();
@@ -334,6 +337,29 @@ describe('ebbmark serve', () => {
     expect(await refused.json()).toMatchObject({ code: 'store-unavailable' });
     server.child.kill('SIGTERM');
     expect(await server.ended).toMatchObject({ code: 0 });
+  });
+
+  it('answers probes while it waits for a silent cluster at its start', async () => {
+    const sockets: Socket[] = [];
+    const silent = createServer((socket) => sockets.push(socket.on('error', () => {})));
+    const store = `cassandra://${(await listen(silent)).host}/none`;
+    const address = `127.0.0.1:${await freePort()}`;
+    const server = start(['serve', '--listen', address, '--store', store, '--base-path', '/q']);
+    onTestFinished(() => kill(server));
+    await once(silent, 'connection');
+    const url = `http://${address}/q`;
+    expect((await fetch(`${url}/healthz`)).status).toBe(200);
+    const ready = await fetch(`${url}/readyz`);
+    expect([ready.status, await ready.json()]).toMatchObject([
+      503,
+      { reasons: [expect.stringMatching(/is starting/)] },
+    ]);
+    const refused = await post(url, '/v1/topics/t/tasks', { tasks: [{ payload: 1 }] });
+    expect([refused.status, await refused.json()]).toMatchObject([503, { code: 'store-unavailable' }]);
+    silent.close();
+    for (const socket of sockets) socket.destroy();
+    await server.until(/"listening"/);
+    expect((await fetch(`${url}/docs/errors`)).status).toBe(200);
   });
 
   it.each([

@@ -14,6 +14,7 @@ import type { HttpLogger } from '../../http/app.ts';
 import { inputShareOf } from '../../http/overload/budgets.ts';
 import { limitsFrom } from '../../http/overload/sizing.ts';
 import { createServer, createStatusServer, type HttpServer } from '../../http/server.ts';
+import { listenDuringStartup } from '../../http/startup-listener.ts';
 import { VERSION } from '../../http/version.ts';
 import { openLocalQueue } from '../../open.ts';
 import { StoreInUseError } from '../../storage/store.ts';
@@ -85,6 +86,11 @@ export async function serve(flags: Flags, env: Environment): Promise<void> {
   }
   const newFile = newFileOf(settings.store);
   if (newFile !== null && asksForKeys) throw noKey(options.store);
+  // SQLite opens synchronously, so no listener could answer meanwhile. Port 0 is unknown to probes.
+  const endStartup =
+    settings.store.kind === 'sqlite' || port === 0
+      ? null
+      : await listenDuringStartup({ host, port, basePath: settings.basePath, tls: certificates.own });
   let tenants = { isTenantActive: (): boolean => false, checkQueryTime: (): void => {} };
   const msSinceStall = watchForStalls();
   const queue = await openLocalQueue({
@@ -140,6 +146,8 @@ export async function serve(flags: Flags, env: Environment): Promise<void> {
     });
     tenants = server;
     listeners.push(server);
+    await server.app.ready();
+    endStartup?.();
     url = await server.listen(host, port);
     if (statusAddress !== null) {
       const statusServer = createStatusServer(queue, {
