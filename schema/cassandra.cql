@@ -84,7 +84,7 @@ CREATE TABLE IF NOT EXISTS ebbmark.checkpoint (
   listed_at bigint,                    -- When the log entered its lane.
   timer_at bigint,                     -- The entry in the timer index: the owner loads the topic at this time. Null: never.
   open_ranges text,                    -- Id ranges that cover all unsettled tasks: [from, to, …, from]. Null: any id.
-  trim_marks text,                     -- When the completion cursor passed which id, for retention: [time, span, id, …, time, span]. An id may be [id, first, last, …], with runs of settled segments above it.
+  trim_marks text,                     -- When the completion cursor passed which id, for retention: [time, span, id, …, time, span]. An id may be [id, first, last, …], with the ranges of segments above it in which tasks were settled in that span.
   settings text,                       -- The topic's settings as JSON, without defaults.
   era bigint,                          -- The number of purges of the topic.
   purging bigint,                      -- 1: the server has not yet cancelled all tasks of earlier eras.

@@ -79,7 +79,7 @@ CREATE TABLE checkpoint (
   listed_at INTEGER,                   -- When the log entered its lane.
   timer_at INTEGER,                    -- The entry in the timer index: the owner loads the topic at this time. Null: never.
   open_ranges TEXT,                    -- Id ranges that cover all unsettled tasks: [from, to, …, from]. Null: any id.
-  trim_marks TEXT,                     -- When the completion cursor passed which id, for retention: [time, span, id, …, time, span]. An id may be [id, first, last, …], with runs of settled segments above it.
+  trim_marks TEXT,                     -- When the completion cursor passed which id, for retention: [time, span, id, …, time, span]. An id may be [id, first, last, …], with the ranges of segments above it in which tasks were settled in that span.
   PRIMARY KEY (topic, tier)
 ) STRICT, WITHOUT ROWID;
 

@@ -19,7 +19,6 @@ import type { IndexEntries } from './parking/index-entries.ts';
 import type { Shards } from './parking/shards.ts';
 import type { TimerReader } from './parking/timer-reader.ts';
 import type { LeaseIndex } from './scheduling/lease-index.ts';
-import { hasOpenMark } from './scheduling/retention.ts';
 import type { Listeners } from './scheduling/scheduler.ts';
 import {
   advanceCursors,
@@ -184,7 +183,7 @@ export class DerivedState implements StateObserver {
     if (wasLeased !== (after.status === 'leased')) this.#updateLimits(topic, wasLeased);
     applyTaskChange(state, log, before, after);
     const needsMark = isSettled(after) || log.scanCursor > scanCursor + 1;
-    if (needsMark && !hasOpenMark(log, after.changedAt)) scheduler.retention.mark(log, env.now());
+    if (needsMark && !scheduler.retention.covers(log, after)) scheduler.retention.mark(log, env.now(), after.id);
     this.#updateSums(log, before, after);
     this.#replaceLease(log, before, after);
     countTransition(this.#engine, before, after, 1);

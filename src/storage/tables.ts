@@ -91,7 +91,7 @@ const DEFINITIONS = {
       openRanges: ['text?', 'Id ranges that cover all unsettled tasks: [from, to, …, from]. Null: any id.'],
       trimMarks: [
         'text?',
-        'When the completion cursor passed which id, for retention: [time, span, id, …, time, span]. An id may be [id, first, last, …], with runs of settled segments above it.',
+        'When the completion cursor passed which id, for retention: [time, span, id, …, time, span]. An id may be [id, first, last, …], with the ranges of segments above it in which tasks were settled in that span.',
       ],
     },
   },

@@ -32,6 +32,12 @@ async function start() {
   };
 }
 
+async function startWithSegmentsOf10(): Promise<Server> {
+  const server = Object.assign(new Server(), { segmentSize: 10 });
+  await (await server.start()).configure('a', { retentionMs: RETENTION_MS });
+  return server;
+}
+
 test('a task that is settled while the timers are late is kept for the whole retention', async () => {
   const { server, ackSecond, stall, storedIds } = await start();
   stall(RETENTION_MS / 2);
@@ -75,6 +81,35 @@ test('Q5: restarts neither delay nor hasten the deletion of settled tasks behind
     true,
   ]);
   expect(await Promise.all(rounds.map((round) => isStored(2 * round * segmentSize)))).not.toContain(false);
+});
+
+test('Q5: restarts do not keep settled tasks between many open ones, which end one by one', async () => {
+  const server = await startWithSegmentsOf10();
+  await server.queue.enqueue('a', Array(1_000).fill({ payload: 1 }));
+  const tasks = leasesOf(await server.queue.lease({ max: 1_000, leaseMs: 10 * RETENTION_MS }));
+  // Each second segment keeps one open task.
+  const [open, done] = [tasks.filter((_, id) => id % 20 === 0), tasks.filter((_, id) => id % 20 !== 0)];
+  await server.queue.settle({ ack: done });
+  for (const segment of [2, 4, 6, 8]) {
+    await server.pass(0.3 * RETENTION_MS);
+    await server.queue.settle({ ack: [open[segment / 2]!] });
+    await server.restart();
+  }
+  const storedSegments = async () =>
+    new Set((await server.store.scan('task', null, 1_000)).map(({ id }) => Math.floor(id / 10)));
+  expect(await storedSegments()).toEqual(new Set(open.map((_, index) => 2 * index)));
+  await server.pass(0.5 * RETENTION_MS);
+  expect([...(await storedSegments())].slice(0, 4)).toEqual([0, 6, 8, 10]);
+});
+
+test('Q5: cancelled tasks behind an open one are deleted, although no worker leases again', async () => {
+  const server = await startWithSegmentsOf10();
+  const tasks = await server.queue.enqueue('a', Array(101).fill({ payload: 1 }));
+  await server.queue.lease({ leaseMs: 10 * RETENTION_MS });
+  await server.restart();
+  for (const { id } of tasks.slice(1, -1).reverse()) await server.queue.cancel('a', id!);
+  await server.pass(3 * RETENTION_MS);
+  expect(await server.store.scan('task', null, 1_000)).toHaveLength(11);
 });
 
 test('a hundred million settled tasks behind one open task are deleted in bounded memory', async ({ server }) => {

@@ -4,14 +4,24 @@
  *
  * Settlements set trim marks (`state/trim-marks.ts`). When the retention of a mark is over, all tasks below the mark
  * are deleted. A long-running task holds the completion cursor back, but must not keep later tasks from being deleted
- * (Q5). So a mark also lists the segments (runs of ids) above the cursor whose tasks are all settled.
+ * (Q5). So a due mark also deletes each segment (run of ids) between the cursors that has no open task, unless a later
+ * mark keeps that segment.
  *
  *     open mark ──window over──▶ closed mark ──retention over──▶ tasks deleted
  */
 import type { Store } from '../../storage/store.ts';
+import type { TaskRow } from '../../storage/tables.ts';
 import type { State } from '../state/state.ts';
 import type { Log, Topic } from '../state/topic.ts';
-import { formatMarks, NO_MARKS, NO_SEGMENTS, parseMarks, type TrimMark } from '../state/trim-marks.ts';
+import {
+  formatMarks,
+  keeps,
+  NO_MARKS,
+  NO_RANGES,
+  parseMarks,
+  type TrimMark,
+  withSegment,
+} from '../state/trim-marks.ts';
 
 /**
  * The length of a trim mark's window: a sixteenth of the retention. All tasks that are settled in one window are
@@ -29,10 +39,10 @@ const SPAN_STEP_MS = 10_000;
 const spanUntil = (log: Log, at: number, now: number): number =>
   Math.floor(Math.min(windowMs(log), now - at + SPAN_STEP_MS));
 
-/** Whether the log's last trim mark already covers a task that was settled at this time. */
-export function hasOpenMark(log: Log, settledAt: number): boolean {
+/** Whether the log's last trim mark is open, and its window includes this time. */
+function hasOpenMark(log: Log, settledAt: number): boolean {
   const last = log.marks.at(-1);
-  return last?.segments === null && settledAt <= last.at + last.spanMs;
+  return last?.to === null && settledAt <= last.at + last.spanMs;
 }
 
 export class Retention {
@@ -51,24 +61,21 @@ export class Retention {
     this.#store = store;
   }
 
-  /** Makes sure that an open trim mark covers the tasks that the running decision has settled in a log. */
-  mark(log: Log, now: number): void {
-    if (hasOpenMark(log, now)) return;
-    const last = log.marks.at(-1);
-    if (last?.segments === null) {
-      // Extends the open mark up to now. If the mark would then be longer than `windowMs`, moves its start forward.
-      const at = Math.max(last.at, Math.ceil(now - windowMs(log)));
-      this.#setMarks(log, log.marks.with(-1, { ...last, at, spanMs: spanUntil(log, at, now) }));
-    } else if (log.completionCursor > log.trimmed || this.#hasSegmentsBetweenCursors(log)) {
-      // A topic with leases cannot be evicted, so it must not grow when memory is tight (Q10). The new mark then takes
-      // over the tasks of the last one, which are deleted later. The first mark stays, so that deletion goes on.
-      const mustNotGrow = log.marks.length > 1 && log.topic.hasLeases && this.#isTightOnLeases();
-      const kept = mustNotGrow ? log.marks.slice(0, -1) : log.marks;
-      this.#setMarks(
-        log,
-        kept.concat({ at: now, spanMs: spanUntil(log, now, now), to: log.completionCursor, segments: null }),
-      );
-    }
+  /** Whether the log's open trim mark already covers a task that has just been settled. If not, call `mark`. */
+  covers(log: Log, { id, changedAt }: TaskRow): boolean {
+    return hasOpenMark(log, changedAt) && !this.#lacksSegmentOf(log, log.marks.at(-1), id);
+  }
+
+  /**
+   * Makes sure that an open trim mark covers the tasks that the running decision has settled in a log.
+   * @param id the settled task. Omit it if only the cursors have moved
+   */
+  mark(log: Log, now: number, id = 0): void {
+    const marks = hasOpenMark(log, now) ? log.marks : this.#opened(log, now, id);
+    const last = marks.at(-1);
+    if (this.#lacksSegmentOf(log, last, id))
+      this.#setMarks(log, marks.with(-1, { ...last!, kept: withSegment(last!.kept, this.#segmentOf(id)) }));
+    else if (marks !== log.marks) this.#setMarks(log, marks);
   }
 
   /** Returns the trim marks of a log that was just loaded. */
@@ -77,7 +84,7 @@ export class Retention {
     if (text === null) return NO_MARKS;
     // Closes the last trim mark if its time window has ended. Otherwise the next settlement would move the open mark
     // forward in time, and delay the deletion of its tasks.
-    return this.#closed(log, parseMarks(text, log.completionCursor, this.#settledSegments(log), now), now);
+    return this.#closed(log, parseMarks(text, now), now);
   }
 
   /** When the first tasks of a log can be deleted. Infinity: it has no settled tasks to delete. */
@@ -91,8 +98,8 @@ export class Retention {
     for (const log of logs) {
       const [first] = log.marks;
       const last = log.marks.at(-1);
-      if (first?.segments != null) next = Math.min(next, trimTime(log, first));
-      if (last?.segments === null) next = Math.min(next, last.at + windowMs(log));
+      if (first?.to != null) next = Math.min(next, trimTime(log, first));
+      if (last?.to === null) next = Math.min(next, last.at + windowMs(log));
     }
     return next;
   }
@@ -116,9 +123,10 @@ export class Retention {
       return fitted.to;
     };
     const isAboveTrimmed = (segment: number): boolean => (segment + 1) * segmentSize > log.trimmed;
-    for (let [mark] = marks; mark !== undefined && rowsLeft() > 0 && trimTime(log, mark) <= now; [mark] = marks) {
+    for (let [mark] = marks; mark?.to != null && rowsLeft() > 0 && trimTime(log, mark) <= now; [mark] = marks) {
       if (mark.to > log.trimmed) state.edit(log).trimmed = deleteRange(log.trimmed, mark.to);
-      const segments = (mark.segments ?? []).filter((segment) => isAboveTrimmed(segment) && !holes.has(segment));
+      const isStored = (segment: number): boolean => isAboveTrimmed(segment) && !holes.has(segment);
+      const segments = (mark.left ?? this.#expiredSegments(log, marks.slice(1))).filter(isStored);
       let partlyTo = mark.partlyTo ?? 0;
       for (const segment of segments) {
         if (rowsLeft() <= 0) break;
@@ -126,9 +134,9 @@ export class Retention {
         partlyTo = deleteRange(Math.max(end - segmentSize, partlyTo), end);
         if (partlyTo === end) holes.add(segment);
       }
-      const left = segments.filter((segment) => !holes.has(segment));
+      const left = segments.filter(isStored);
       if (left.length === 0 && log.trimmed >= mark.to) marks.shift();
-      else marks[0] = { ...mark, partlyTo, segments: left };
+      else marks[0] = { ...mark, partlyTo, left };
     }
     // Stores the marks and holes once, after the loop. The undo log keeps each replaced value, so storing them for each
     // segment would waste memory.
@@ -148,20 +156,49 @@ export class Retention {
     this.#state.undo.set(log, 'marks', marks.length === 0 ? NO_MARKS : marks);
   }
 
+  /** Returns the trim marks, with a last one whose window includes `now`. It adds none if no task can be deleted. */
+  #opened(log: Log, now: number, id: number): readonly TrimMark[] {
+    const { marks } = log;
+    const last = marks.at(-1);
+    if (last?.to === null) {
+      // Extends the open mark up to now. If the mark would then be longer than `windowMs`, moves its start forward.
+      const at = Math.max(last.at, Math.ceil(now - windowMs(log)));
+      return marks.with(-1, { ...last, at, spanMs: spanUntil(log, at, now) });
+    }
+    const mark = { at: now, spanMs: spanUntil(log, now, now), to: null, kept: NO_RANGES };
+    const isNeeded =
+      log.completionCursor > log.trimmed || this.#hasSegmentsBetweenCursors(log) || this.#lacksSegmentOf(log, mark, id);
+    if (!isNeeded) return marks;
+    // A topic with leases cannot be evicted, so it must not grow when memory is tight (Q10). The new mark then takes
+    // over the tasks of the last one, which are deleted later. The first mark stays, so that deletion goes on.
+    const mustNotGrow = marks.length > 1 && log.topic.hasLeases && this.#isTightOnLeases();
+    return mustNotGrow ? marks.with(-1, { ...mark, kept: last!.kept }) : marks.concat(mark);
+  }
+
   /** Returns the trim marks, with the last one closed if its time window is over. */
   #closed(log: Log, marks: readonly TrimMark[], now: number): readonly TrimMark[] {
     const last = marks.at(-1);
-    if (last?.segments !== null || last.at + windowMs(log) > now) return marks;
-    return marks.with(-1, { ...last, to: log.completionCursor, segments: this.#settledSegments(log) });
+    if (last?.to !== null || last.at + windowMs(log) > now) return marks;
+    return marks.with(-1, { ...last, to: log.completionCursor });
   }
 
-  /** Returns the segments between the cursors that have no open task. */
-  #settledSegments(log: Log): readonly number[] {
-    if (!this.#hasSegmentsBetweenCursors(log)) return NO_SEGMENTS;
+  /**
+   * Whether a mark would have to keep the segment of a settled task, and does not. The completion cursor's own segment
+   * needs no entry, because only `TrimMark.to` leads to its deletion.
+   */
+  #lacksSegmentOf(log: Log, mark: TrimMark | undefined, id: number): boolean {
+    const segment = this.#segmentOf(id);
+    return mark !== undefined && segment > this.#segmentOf(log.completionCursor) && !keeps(mark, segment);
+  }
+
+  /** Returns the segments between the cursors that have no open task, and that none of `marks` keeps. */
+  #expiredSegments(log: Log, marks: readonly TrimMark[]): readonly number[] {
+    if (!this.#hasSegmentsBetweenCursors(log)) return [];
     const occupied = new Set(Array.from(log.open ?? [], (id) => this.#segmentOf(id)));
     const first = this.#segmentOf(log.completionCursor) + 1;
     const between = Array.from({ length: this.#segmentOf(log.scanCursor) - first }, (_, index) => first + index);
-    return between.filter((segment) => !occupied.has(segment));
+    const settled = between.filter((segment) => !occupied.has(segment));
+    return settled.filter((segment) => !marks.some((mark) => keeps(mark, segment)));
   }
 
   #hasSegmentsBetweenCursors({ completionCursor, scanCursor }: Log): boolean {

@@ -1,74 +1,76 @@
 /**
- * A trim mark records how far the completion cursor had come at a certain time. Once the mark is older than the
- * retention, the tasks below that position can be deleted without being read. The checkpoint stores the marks, so a
- * restart does not prolong the retention.
+ * A trim mark records which tasks of a log were settled in a time window. Once the mark is older than the retention,
+ * those tasks can be deleted without being read. The checkpoint stores the marks, so a restart does not prolong the
+ * retention.
  */
+
+/** Neighbouring segments. A segment is a run of `Store.segmentSize` ids. */
+type SegmentRange = readonly [first: number, last: number];
 
 export interface TrimMark {
   /** The start of the mark's window. Tasks that are settled in the same time window share one mark. */
   readonly at: number;
   /** The length of the window. All of the mark's tasks were settled by `at + spanMs`. */
   readonly spanMs: number;
-  /** The completion cursor at the end of the window. */
-  readonly to: number;
+  /** The completion cursor at the end of the window. Null: the window is still open. */
+  readonly to: number | null;
   /**
-   * The segments (runs of `Store.segmentSize` ids) between the cursors that were fully settled when the window ended.
-   * Null: the window is still open.
+   * The segments above the completion cursor's in which a task was settled during the window, in ascending order. They
+   * must stay as long as this mark. The ranges may include further segments.
    */
-  readonly segments: readonly number[] | null;
-  /** Set if the first of `segments` is partly deleted: the id at which the deletion goes on. */
+  readonly kept: readonly SegmentRange[];
+  /** Set once the mark is due: the segments between the cursors that it has yet to delete. It is not stored. */
+  readonly left?: readonly number[];
+  /** Set if the first of `left` is partly deleted: the id at which the deletion goes on. It is not stored. */
   readonly partlyTo?: number;
 }
 
-/** All logs without marks share this empty list, to save memory. */
+/** All logs without marks share these empty lists, to save memory. */
 export const NO_MARKS: readonly TrimMark[] = [];
-export const NO_SEGMENTS: readonly number[] = [];
+export const NO_RANGES: readonly SegmentRange[] = [];
 
 /** How many values `formatMarks` stores for each mark: `at`, `spanMs` and its position. */
 const FIELDS = 3;
-/**
- * The most runs of neighbouring segments that are stored for a mark, so that checkpoints stay small. The last runs are
- * kept. If open tasks split the newest segments into more runs, a restart forgets the older ones, and they stay stored.
- */
-const STORED_RUNS = 8;
+/** The most ranges in `TrimMark.kept`, so that checkpoints stay small. */
+const MAX_RANGES = 16;
 
-/** A mark's `to`. With settled segments, it is `[to, first, last, …, first, last]`: one pair for each run. */
-type Position = number | readonly number[];
+export const keeps = ({ kept }: TrimMark, segment: number): boolean =>
+  kept.some(([first, last]) => first <= segment && segment <= last);
 
-function positionOf({ to, segments }: TrimMark): Position {
-  const runs: number[] = [];
-  for (const segment of segments ?? NO_SEGMENTS) {
-    if (runs.at(-1) === segment - 1) runs[runs.length - 1] = segment;
-    else runs.push(segment, segment);
+/** Adds a segment that the ranges lack. Beyond `MAX_RANGES`, it joins the two ranges with the smallest gap. */
+export function withSegment(ranges: readonly SegmentRange[], segment: number): readonly SegmentRange[] {
+  let sorted = [...ranges, [segment, segment] as const].sort((a, b) => a[0] - b[0]);
+  while (sorted.length > 1) {
+    const gaps = sorted.slice(1).map(([first], index) => first - sorted[index]![1] - 1);
+    const at = gaps.indexOf(Math.min(...gaps));
+    if (gaps[at]! > 0 && sorted.length <= MAX_RANGES) break;
+    sorted = sorted.toSpliced(at, 2, [sorted[at]![0], sorted[at + 1]![1]]);
   }
-  return runs.length === 0 ? to : [to, ...runs.slice(-2 * STORED_RUNS)];
+  return sorted;
 }
 
-const isInRuns = (runs: readonly number[], segment: number): boolean =>
-  runs.some((first, at) => at % 2 === 0 && first <= segment && segment <= runs[at + 1]!);
+/** A mark's `to`. If the mark keeps segments, it is `[to, first, last, …, first, last]`: one pair for each range. */
+type Position = number | readonly number[];
 
-/** Returns the value of `CheckpointRow.trimMarks`. It omits the last position, which follows from the cursors. */
-export const formatMarks = (marks: readonly TrimMark[]): string | null =>
-  marks.length === 0
-    ? null
-    : JSON.stringify(marks.flatMap((mark) => [mark.at, mark.spanMs, positionOf(mark)]).slice(0, -1));
+/** Returns the value of `CheckpointRow.trimMarks`. It omits the last mark's `to`, which follows from the cursors. */
+export function formatMarks(marks: readonly TrimMark[]): string | null {
+  const values = marks.flatMap(({ at, spanMs, to, kept }, index): readonly Position[] => {
+    const isLast = index === marks.length - 1;
+    if (kept.length > 0) return [at, spanMs, [isLast ? 0 : to!, ...kept.flat()]];
+    return isLast ? [at, spanMs] : [at, spanMs, to!];
+  });
+  return values.length === 0 ? null : JSON.stringify(values);
+}
 
-/**
- * Parses `CheckpointRow.trimMarks`, as written by `formatMarks`. The last mark's window counts as still open.
- * @param settled the segments that are fully settled now. A mark gets no others, whatever is stored
- */
-export function parseMarks(
-  text: string,
-  completionCursor: number,
-  settled: readonly number[],
-  now: number,
-): readonly TrimMark[] {
+/** Parses `CheckpointRow.trimMarks`, as written by `formatMarks`. The last mark's window counts as still open. */
+export function parseMarks(text: string, now: number): readonly TrimMark[] {
   const values = JSON.parse(text) as readonly Position[];
-  return Array.from({ length: Math.ceil(values.length / FIELDS) }, (_, index) => {
-    const [at = now, spanMs = 0, to, ...runs] = values.slice(FIELDS * index, FIELDS * (index + 1)).flat();
-    const segments = runs.length === 0 ? NO_SEGMENTS : settled.filter((segment) => isInRuns(runs, segment));
+  const count = Math.ceil(values.length / FIELDS);
+  return Array.from({ length: count }, (_, index) => {
+    const [at = now, spanMs = 0, to = 0, ...bounds] = values.slice(FIELDS * index, FIELDS * (index + 1)).flat();
+    const kept = bounds.flatMap((first, at): SegmentRange[] => (at % 2 === 0 ? [[first, bounds[at + 1]!]] : []));
     // Caps the time at now. It lies in the future if the clock was ahead when it was stored.
-    return { at: Math.min(at, now), spanMs, to: to ?? completionCursor, segments: to === undefined ? null : segments };
+    return { at: Math.min(at, now), spanMs, to: index === count - 1 ? null : to, kept: kept.length ? kept : NO_RANGES };
   });
 }
 
@@ -96,7 +98,7 @@ export function areMarksValid(text: string | null, maxId: number): boolean {
       return numbers.length % 2 === 1 && numbers.every(Number.isInteger) && numbers[0]! <= maxId;
     };
     return (
-      values.length % FIELDS === 2 &&
+      (values.length % FIELDS === 2 || Array.isArray(values.at(-1))) &&
       values.every((value, at) => (at % FIELDS < 2 ? Number.isFinite(value) : isPosition(value)))
     );
   } catch {

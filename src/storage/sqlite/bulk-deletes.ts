@@ -29,7 +29,9 @@ export class BulkDeletes {
     const expire = (table: string): Statement =>
       db.prepare(`DELETE FROM ${table} WHERE keep_until <= ? ORDER BY keep_until ${LIMIT}`);
     const bytes = ['metadata', 'history', 'progress', 'result', 'payload'].map(bytesOf).join(' + ');
-    this.#largeTasks = db.prepare(`SELECT id, ${bytes} AS bytes FROM task ${inRange} AND bytes >= ${BYTES_PER_ROW} ORDER BY id`);
+    this.#largeTasks = db.prepare(
+      `SELECT id, ${bytes} AS bytes FROM task ${inRange} AND bytes >= ${BYTES_PER_ROW} ORDER BY id`,
+    );
     this.#tasks = db.prepare(`DELETE FROM task ${inRange}`);
     // CROSS JOIN makes SQLite begin with the tasks.
     const content = `SELECT content.rowid FROM task CROSS JOIN content USING (topic, uid) ${inRange} AND ${isLarge}`;

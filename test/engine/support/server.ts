@@ -28,8 +28,8 @@ export class FaultyStore extends MemoryStore {
   readonly #readErrors = new Map<string, Error>();
   #held: (() => void)[] | null = null;
 
-  constructor(tables: MemoryTables, now: () => number) {
-    super(tables, now);
+  constructor(tables: MemoryTables, now: () => number, segmentSize?: number) {
+    super(tables, now, segmentSize);
     this.died = new Promise((resolve) => {
       this.#die = resolve;
     });
@@ -105,6 +105,8 @@ export class Server {
   readonly server: Server = this;
   readonly clock: VirtualClock;
   tables: MemoryTables;
+  /** The segment size of the stores that `start` opens. Undefined: the default. */
+  segmentSize: number | undefined;
   store!: FaultyStore;
   queue!: EngineQueue;
 
@@ -115,7 +117,7 @@ export class Server {
 
   /** Starts a new engine on the same tables. The old engine is not stopped, which simulates a crash. */
   async start(options: Partial<EngineOptions> = {}): Promise<EngineQueue> {
-    this.store = new FaultyStore(this.tables, this.clock.environment.now);
+    this.store = new FaultyStore(this.tables, this.clock.environment.now, this.segmentSize);
     this.queue = await this.startOn(this.store, { scanner: false, ...options });
     return this.queue;
   }
