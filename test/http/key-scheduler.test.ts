@@ -59,6 +59,22 @@ it("lets another tenant's call finish between two slices of a key with a backlog
   await Promise.all(flood);
 });
 
+it('gives a key a longer slice after other work has made it wait', async () => {
+  const { begun, good } = await withActiveTenants();
+  const slice = { workMs: KEY_TIME.sliceMs };
+  const [first, ...backlog] = times(20, () => good.call('good', slice));
+  let [turns, isOver] = [0, false];
+  await first;
+  void Promise.all(backlog).then(() => (isOver = true));
+  for (; !isOver; turns++) {
+    await setImmediate();
+    // Blocks the event loop without using a processor.
+    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 12);
+  }
+  expect(begun).toHaveLength(22);
+  expect(turns).toBeLessThan(backlog.length * TURNS_OF_A_CALL);
+});
+
 it('runs the urgent calls of a key first', async () => {
   const { begun, good } = setUp();
   await Promise.all([good.call('normal'), good.call('urgent', { lane: 'urgent' })]);

@@ -6,7 +6,7 @@
  *
  * - **Round robin.** In each round of the event loop, each key runs calls for one slice. So a flood delays mostly its
  *   own key. After a slice, a tenant with a backlog skips `TURNS_OF_A_CALL` rounds, so that another tenant's call can
- *   finish.
+ *   finish. A key that has used little time gets a longer slice (`SAVED_SHARE`).
  * - **Pauses.** The server cannot interrupt a call, so a long call stalls all keys. The scheduler pauses a tenant that
  *   causes too many stalls while another tenant is active.
  * - **Pacing.** A paused key may still make *urgent* calls, which keep leases alive. Its other calls are refused. Even
@@ -29,6 +29,7 @@ import { nextTurn, restAfter } from '../../core/runtime.ts';
 import { gcMsBetween, recordGcPauses } from './gc-pauses.ts';
 import type { Account } from './key-accounts.ts';
 import { type Burst, metered, startBurst } from './query-meter.ts';
+import { runQueueMs } from './run-queue.ts';
 
 /** How often the scheduler rechecks calls that wait because their key is paused or has too many uncommitted bytes. */
 const TICK_MS = 10;
@@ -36,6 +37,11 @@ const TICK_MS = 10;
 const ACTIVE_MS = 10_000;
 /** The length of a time slice while only one key is active. Longer slices put more calls into each commit. */
 const ALONE_SLICE_MS = 20;
+/**
+ * The share of the time that a key saves for its next slice, up to `KEY_TIME.freeMs`. One tenant's background work can
+ * make each round take 10 ms. With fixed slices, another tenant would then get only 2 % of the time.
+ */
+const SAVED_SHARE = 1 / 8;
 const EVENT_LOOP = { soon: setImmediate, monotonic: () => performance.now() };
 
 /**
@@ -66,6 +72,8 @@ interface KeyState extends Readonly<Record<LaneName, Lane>> {
   lastCallAt: number;
   /** The number of scheduler rounds that the key must still skip, so that another tenant's call can finish. */
   skips: number;
+  /** The time that the key has saved for its next slice, and when that was computed, by `threadTime`. */
+  saved: { readonly ms: number; readonly at: number };
   /**
    * When the key's penalty ends. `#charge` postpones this time when the key blocks the event loop. The key is paused
    * while `paidAt` is more than `KEY_TIME.creditMs` in the future.
@@ -169,7 +177,8 @@ export class KeyScheduler {
 
   /** @throws QueueError `busy` if the key is paused for having blocked the event loop */
   refuseIfPaused(account: Account): void {
-    const pauseMs = pauseOf(this.#keys.get(account) ?? newKey(), performance.now());
+    const key = this.#keys.get(account);
+    const pauseMs = key === undefined ? 0 : pauseOf(key, performance.now());
     if (pauseMs <= 0) return;
     this.#onRefusal();
     throw pausedError(pauseMs);
@@ -287,9 +296,13 @@ export class KeyScheduler {
       return true;
     }
     const isAlone = this.#keys.size === 1 || !this.#requiresKeys;
-    const until = performance.now() + (isAlone ? ALONE_SLICE_MS : KEY_TIME.sliceMs);
+    const begunAt = threadTime();
+    const savedMs = Math.min(KEY_TIME.freeMs, key.saved.ms + (begunAt - key.saved.at) * SAVED_SHARE);
+    const until = performance.now() + (isAlone ? ALONE_SLICE_MS : Math.max(KEY_TIME.sliceMs, savedMs));
     let served = 0;
     while ((served === 0 || performance.now() < until) && (await this.#runNext(account, key))) served++;
+    const endedAt = threadTime();
+    key.saved = { ms: Math.max(0, savedMs - (endedAt - begunAt)), at: endedAt };
     if (LANES.every((lane) => key[lane].calls.size === 0)) this.#backlogged.delete(account);
     else if (served > 0 && this.#isOtherTenantActive(account, until)) key.skips = TURNS_OF_A_CALL;
     return served > 0;
@@ -333,10 +346,13 @@ export class KeyScheduler {
   }
 }
 
+/** A clock in milliseconds that stands still while this thread waits for a processor. */
+const threadTime = (): number => performance.now() - runQueueMs();
+
 const newLane = (): Lane => ({ calls: new Map(), restsUntil: 0 });
 const newKey = (): KeyState => ({
   ...{ begun: newLane(), urgent: newLane(), normal: newLane() },
-  ...{ lastCallAt: 0, skips: 0, paidAt: 0 },
+  ...{ lastCallAt: 0, skips: 0, saved: { ms: 0, at: threadTime() }, paidAt: 0 },
 });
 
 /** How long a key is still paused. Zero or less: it is not. */
