@@ -7,8 +7,8 @@
  * decision that adds no data, such as a lease, an extension or a plain ack, never waits.
  *
  * Topics take turns by their prefixes, as in deficit round robin (Shreedhar and Varghese, 1995). A decision goes on
- * when its turns cover its size. So tenants get equal shares of bytes, however large their calls are. A turn takes
- * `TURN_MS` during a backlog, and no time otherwise. The decisions of one topic keep their order.
+ * when its turns cover its size. So tenants get equal shares of bytes, however large their calls are. During a backlog,
+ * the throttle pauses for `TURN_MS` whenever a turn's worth of bytes has passed. The decisions of one topic keep their order.
  */
 import type { Environment } from '../api/environment.ts';
 import { QueueError } from '../core/errors.ts';
@@ -65,6 +65,8 @@ export class WriteThrottle {
    */
   readonly #sizeClasses = Array.from({ length: 33 }, () => new FairSemaphore(1));
   #waiting = 0;
+  /** The bytes that have passed since the last pause. So small decisions share a pause. */
+  #passedBytes = 0;
 
   constructor(engine: Context) {
     this.#engine = engine;
@@ -97,7 +99,9 @@ export class WriteThrottle {
     let bytesLeft = write.bytes;
     const takeTurn = async (): Promise<void> => {
       if (this.#hasBacklog) this.#checkMayWait(write, deadline);
-      await (this.#hasBacklog ? pause(env, TURN_MS) : env.yieldToEventLoop?.());
+      const passedBytes = this.#passedBytes + Math.min(bytesLeft, turnBytes());
+      this.#passedBytes = passedBytes % turnBytes();
+      await (this.#hasBacklog && passedBytes >= turnBytes() ? pause(env, TURN_MS) : env.yieldToEventLoop?.());
       bytesLeft -= turnBytes();
       if (bytesLeft <= 0) await new Promise<void>((endTurn) => admitted.resolve(endTurn));
     };
