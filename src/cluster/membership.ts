@@ -143,7 +143,7 @@ export class Membership {
   }
 
   async #join(keyspace: Keyspace): Promise<void> {
-    const store = await joinKeyspace(keyspace);
+    const store = await joinKeyspace(keyspace, this.env.isTenantActive);
     const context = { ...this.env, cluster: this.#cluster() };
     const queue = await EngineQueue.start(store, context, this.#log).catch((error: unknown) => {
       store.close().catch(() => {});

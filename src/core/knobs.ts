@@ -332,6 +332,8 @@ export const KNOBS = {
    * partition. The time of a stop or a failover grows with that number.
    */
   backlogPartitions: 2_000,
+  /** While a tenant is active, the write-behind starts no further partition while this many rows are under way. */
+  pacedRows: 200,
   /** The maximum number of rows in one batch of writes. */
   batchRows: 100,
   /** The maximum number of concurrent batches. */

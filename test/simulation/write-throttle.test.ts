@@ -54,9 +54,9 @@ async function workAsGood(queue: Queue, loop: EventLoop): Promise<void> {
 /** Makes the tables take one partition at a time, in `msPerRow` for each row. */
 function slowDownTables(loop: EventLoop, msPerRow: number): void {
   const [{ write }, disk] = [TableWriter.prototype, new Semaphore(1)];
-  vi.spyOn(TableWriter.prototype, 'write').mockImplementation(async function (this: TableWriter, rows, isRetry) {
+  vi.spyOn(TableWriter.prototype, 'write').mockImplementation(async function (this: TableWriter, rows, ...rest) {
     await disk.run(() => loop.sleep(Math.ceil(msPerRow * rows.size)));
-    return write.call(this, rows, isRetry);
+    return write.call(this, rows, ...rest);
   });
 }
 
@@ -139,6 +139,22 @@ test("another tenant's many small writes get their share of bytes beside a flood
     expect(Math.max(...(await beside(loop, flood, work)))).toBeLessThan(3_000);
   });
 });
+
+test('a burst of new topics reaches the tables a few at a time', () =>
+  inCluster(CLUSTER, async ({ queue, loop }) => {
+    const { write } = TableWriter.prototype;
+    let [underWay, most, written] = [0, 0, 0];
+    vi.spyOn(TableWriter.prototype, 'write').mockImplementation(async function (this: TableWriter, ...args) {
+      most = Math.max(most, ++underWay);
+      await loop.sleep(10);
+      await write.apply(this, args);
+      [underWay, written] = [underWay - 1, written + 1];
+    });
+    await queue.enqueueMany(namesOf('evil/', 1_000).map((topic) => ({ topic, payload: 1 })));
+    await loop.sleep(3_000);
+    expect(written).toBeGreaterThanOrEqual(1_000);
+    expect(most).toBeLessThan(100);
+  }));
 
 test('a pause does not wait behind the throttled enqueues of its topic', () => {
   setKnobs({ unwrittenBytes: 3_000_000, recordBytes: 100_000 });

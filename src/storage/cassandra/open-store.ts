@@ -12,8 +12,8 @@ const RETRY_MS = 500;
 const ALIVE_MS = 10_000;
 
 /** Opens a store with a new journal and no shards. Several stores can share a keyspace. */
-export async function joinKeyspace(keyspace: Keyspace): Promise<CassandraStore> {
-  return new CassandraStore(keyspace, await Journal.open(keyspace, () => keyspace.clock.now()));
+export async function joinKeyspace(keyspace: Keyspace, isTenantActive?: () => boolean): Promise<CassandraStore> {
+  return new CassandraStore(keyspace, await Journal.open(keyspace, () => keyspace.clock.now()), isTenantActive);
 }
 
 /**

@@ -67,7 +67,8 @@ export class CassandraStore implements AuditableStore {
   readonly #writeBehind: WriteBehind;
   #closing: Promise<void> | null = null;
 
-  constructor(keyspace: Keyspace, journal: Journal) {
+  /** @param isTenantActive see `Environment.isTenantActive` */
+  constructor(keyspace: Keyspace, journal: Journal, isTenantActive = () => false) {
     const { database, runtime } = keyspace;
     const writer = new TableWriter(keyspace, journal);
     this.#buffer = new RowBuffer(runtime.monotonic, keyspace.shards);
@@ -78,7 +79,7 @@ export class CassandraStore implements AuditableStore {
     this.checkpoints = new TokenRangeWalk(keyspace, this.#buffer, this);
     this.#large = new LargeContent(writer, runtime);
     this.shardTable = new ShardTable(keyspace, journal, writer, () => this.#commit([], []));
-    this.#writeBehind = new WriteBehind(keyspace, journal, writer, this.#buffer);
+    this.#writeBehind = new WriteBehind(keyspace, journal, writer, this.#buffer, isTenantActive);
     this.#commits = new RecordBatcher(runtime, journal, this.#buffer, this.#large, this.#writeBehind, () => {
       // Flushes once the buffer is a quarter full. A few large tasks could fill it before the regular write is due.
       const { bytes, retainedBytes } = this.#buffer;

@@ -80,8 +80,14 @@ export class TableWriter {
   /**
    * Writes rows of one partition, and the index entries of its checkpoints. Removes each finished write from
    * `unwritten`, so a retry repeats only the rest. Otherwise one failed request would restart a large partition.
+   * @param concurrency the most batches under way for a large partition. By default, that is half of the limit for all
+   * partitions. Sequential writes would take seconds, and delay a failover
    */
-  async write(unwritten: Set<Write>, isRetry: boolean): Promise<void> {
+  async write(
+    unwritten: Set<Write>,
+    isRetry: boolean,
+    concurrency = Math.ceil(KNOBS.concurrentBatches / 2),
+  ): Promise<void> {
     const writes = [...unwritten];
     const finish = (some: readonly Write[]): void => {
       for (const write of some) unwritten.delete(write);
@@ -90,7 +96,7 @@ export class TableWriter {
     const entries = writes.filter(isIndexWrite);
     const writeEntries = () =>
       Promise.all(entries.map((write) => this.#indexes.write(write).then(() => finish([write]))));
-    await Promise.all([this.#writeRows(rows, isRetry, finish), isRetry ? null : writeEntries()]);
+    await Promise.all([this.#writeRows(rows, isRetry, concurrency, finish), isRetry ? null : writeEntries()]);
     // Retries index writes in a retry slot. Otherwise a hanging partition could take all slots of `IndexTables`.
     if (isRetry && entries.length > 0) await this.#inSlot(entries[0]!, isRetry, writeEntries);
   }
@@ -98,13 +104,11 @@ export class TableWriter {
   async #writeRows(
     writes: readonly RowWrite[],
     isRetry: boolean,
+    concurrency: number,
     onWritten: (rows: readonly RowWrite[]) => void,
   ): Promise<void> {
     const batches = batchesOf(writes);
     if (batches.length !== 1 || isRetry) {
-      // Writes a large partition's batches concurrently, with up to half of the concurrency limit. Sequential writes
-      // would take seconds, and delay a failover.
-      const concurrency = Math.ceil(KNOBS.concurrentBatches / 2);
       await pMap(batches, ({ rows }) => this.#writeBatch(rows, isRetry).then(() => onWritten(rows)), { concurrency });
       return;
     }

@@ -5,6 +5,9 @@
  * Its budget: one write for each partition at a time, `maxRetainedBytes` for all writes, and the limits of
  * `TableWriter`. It retries a failed write until `stop` is called. The journal keeps the rows meanwhile, and the store
  * refuses new tasks when the buffer is full.
+ *
+ * While a tenant is active, it paces its writes (Q10). A burst of one tenant's rows would otherwise occupy the event loop
+ * and the nodes for seconds, and delay all commits. If the pace is too slow, the engine throttles new writes.
  */
 import { backoffMs } from '../../core/backoff.ts';
 import { KNOBS } from '../../core/knobs.ts';
@@ -24,6 +27,15 @@ const TICKS = 4;
 const RETRY = { backoffMs: 100, maxBackoffMs: 2_000 };
 export const FLUSH_TIMEOUT_MS = 10_000;
 const FLUSH_POLL_MS = 10;
+/**
+ * The pace beside tenants:
+ * - `KNOBS.pacedRows` rows may be under way. A partition counts as `rowsPerPartition` more, for its requests.
+ * - A write counts for at most `countsMs` for each `KNOBS.pacedRows` of its rows, so that a silent or distant node
+ *   does not hold up all others.
+ * - While partitions wait, the service checks for room every `pollMs`.
+ * - One partition has at most `batches` requests under way.
+ */
+const PACE = { rowsPerPartition: 3, countsMs: 50, pollMs: 3, batches: 2 };
 
 export class WriteBehind {
   readonly #keyspace: Keyspace;
@@ -36,8 +48,21 @@ export class WriteBehind {
   #healthyWrites = 0;
   /** The partitions whose write has failed, and has not succeeded since. */
   readonly #stalled = new Set<Partition>();
+  readonly #isTenantActive: () => boolean;
+  /** The paced writes under way, each with the time at which it stops counting. */
+  readonly #paced = new Set<{ readonly rows: number; readonly until: number }>();
+  /** Since when due partitions have been waiting for the pace. Null: none waits. */
+  #waitingSince: number | null = null;
 
-  constructor(keyspace: Keyspace, journal: Journal, writer: TableWriter, buffer: RowBuffer) {
+  /** @param isTenantActive see `Environment.isTenantActive` */
+  constructor(
+    keyspace: Keyspace,
+    journal: Journal,
+    writer: TableWriter,
+    buffer: RowBuffer,
+    isTenantActive: () => boolean,
+  ) {
+    this.#isTenantActive = isTenantActive;
     this.#keyspace = keyspace;
     this.#journal = journal;
     this.#writer = writer;
@@ -53,6 +78,8 @@ export class WriteBehind {
    * may be fine.
    */
   get isBehind(): boolean {
+    const { monotonic } = this.#keyspace.runtime;
+    if (this.#waitingSince !== null && monotonic() - this.#waitingSince > KNOBS.writeBehindMs / TICKS) return true;
     if (this.#healthyWrites === 0) return false;
     return this.#healthyWrites > KNOBS.backlogPartitions || this.#buffer.bytes > maxBacklogBytes();
   }
@@ -78,9 +105,9 @@ export class WriteBehind {
   schedule(): void {
     if (this.#cancelTimer !== null || this.#isStopped || this.#buffer.isEmpty) return;
     const { runtime } = this.#keyspace;
-    this.#cancelTimer = runtime.timer(KNOBS.writeBehindMs / TICKS, () => {
+    this.#cancelTimer = runtime.timer(this.#waitingSince === null ? KNOBS.writeBehindMs / TICKS : PACE.pollMs, () => {
       this.#cancelTimer = null;
-      this.#writeDue(runtime.monotonic() - KNOBS.writeBehindMs);
+      this.#writeDue();
       this.schedule();
     });
   }
@@ -88,12 +115,16 @@ export class WriteBehind {
   /** Starts no more writes or retries. The next owner replays the unwritten rows from the journal. */
   stop(): void {
     this.#isStopped = true;
+    this.#waitingSince = null;
     this.#cancelTimer?.();
   }
 
-  /** Starts to write the durable rows of one partition, or of all, without the usual delay. */
+  /** Starts to write the durable rows of one partition, or of all, without the usual delay or pace. */
   writeNow(only?: Partition): void {
-    this.#writeDue(Number.POSITIVE_INFINITY, only);
+    for (const partition of this.#due(Number.POSITIVE_INFINITY)) {
+      if (only === undefined && this.#isOutOfMemory) return;
+      if (only === undefined || partition === only) void this.#write(partition);
+    }
   }
 
   /**
@@ -129,26 +160,56 @@ export class WriteBehind {
     }
   }
 
-  #writeDue(changedBefore: number, only?: Partition): void {
-    if (this.#isStopped) return;
-    for (const partition of this.#buffer.due(changedBefore, this.#journal.count - KNOBS.journalRecords / 2)) {
-      if (only !== undefined && partition !== only) continue;
-      // Starts no more writes once the running and the failing writes fill the memory budget. A later tick continues.
-      if (only === undefined && this.#healthyWrites * WRITE_BYTES + this.stalledBytes > maxRetainedBytes()) return;
-      // `#writeWithRetries` rejects only after `stop`, or when the connection or the journal is closed. All of these
-      // are final, so the service stops.
-      this.#buffer.write(partition, (writes) => this.#writeWithRetries(partition, writes)).catch(() => this.stop());
+  /** Starts to write the partitions whose delay is over, as far as the pace allows. */
+  #writeDue(): void {
+    const now = this.#keyspace.runtime.monotonic();
+    const isPaced = this.#isTenantActive();
+    const waitingSince = this.#waitingSince ?? now;
+    this.#waitingSince = null;
+    for (const write of this.#paced) if (now > write.until) this.#paced.delete(write);
+    let room = this.#paced.values().reduce((left, { rows }) => left - rows, KNOBS.pacedRows);
+    for (const partition of this.#due(now - KNOBS.writeBehindMs)) {
+      if (this.#isOutOfMemory) return;
+      if (!isPaced) void this.#write(partition);
+      else if (room > 0) {
+        const rows = partition.entries.size + PACE.rowsPerPartition;
+        const write = { rows, until: now + PACE.countsMs * Math.ceil(rows / KNOBS.pacedRows) };
+        room -= rows;
+        this.#paced.add(write);
+        void this.#write(partition, PACE.batches).then(() => this.#paced.delete(write));
+      } else {
+        this.#waitingSince = waitingSince;
+        return;
+      }
     }
   }
 
-  async #writeWithRetries(partition: Partition, writes: readonly Write[]): Promise<void> {
+  #due(changedBefore: number): Iterable<Partition> {
+    return this.#isStopped ? [] : this.#buffer.due(changedBefore, this.#journal.count - KNOBS.journalRecords / 2);
+  }
+
+  /** Whether the running and the failing writes fill their memory budget. If so, a later tick starts further ones. */
+  get #isOutOfMemory(): boolean {
+    return this.#healthyWrites * WRITE_BYTES + this.stalledBytes > maxRetainedBytes();
+  }
+
+  /** Writes one partition. It never rejects. @param batches see `TableWriter.write` */
+  #write(partition: Partition, batches?: number): Promise<void> {
+    // `#writeWithRetries` rejects only after `stop`, or when the connection or the journal is closed. All of these are
+    // final, so the service stops.
+    return this.#buffer
+      .write(partition, (writes) => this.#writeWithRetries(partition, writes, batches))
+      .catch(() => this.stop());
+  }
+
+  async #writeWithRetries(partition: Partition, writes: readonly Write[], batches?: number): Promise<void> {
     const { database, runtime } = this.#keyspace;
     const unwritten = new Set(writes);
     for (let attempt = 1; ; attempt++) {
       const healthy = Number(attempt === 1);
       this.#healthyWrites += healthy;
       try {
-        await this.#writer.write(unwritten, attempt > 1).finally(() => (this.#healthyWrites -= healthy));
+        await this.#writer.write(unwritten, attempt > 1, batches).finally(() => (this.#healthyWrites -= healthy));
         this.#stalled.delete(partition);
         return;
       } catch (error) {

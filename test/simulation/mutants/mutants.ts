@@ -324,6 +324,12 @@ export const MUTANTS: readonly Mutant[] = [
     'at + windowMs(log);',
   ),
   one(
+    'trimmed-by-an-earlier-mark',
+    'a segment behind an open task is deleted, although one of its tasks was settled later',
+    'settled.filter((segment) => !marks.some((mark) => keeps(mark, segment)))',
+    'settled',
+  ),
+  one(
     'trimmed-with-the-others',
     'a long-running task is deleted with its segment',
     'between.filter((segment) => !occupied.has(segment))',

@@ -136,6 +136,7 @@ const SMALL: Readonly<Record<keyof Knobs, readonly number[]>> = {
   scanSliceTopics: [1, 2],
   shortReadRows: [1, 4],
   backlogPartitions: [3, 20],
+  pacedRows: [40, 100],
 };
 
 /** Each knob with its first value in `SMALL`, which is usually the smallest. */
