@@ -95,6 +95,16 @@ describe('Q6 a producer', () => {
     expect(await ready(queue)).toBe(4);
   });
 
+  test('Q6 a late copy of its first call stores no task that a full topic has refused', async ({ queue }) => {
+    await queue.configure('t/0', { maxWaitingBytes: 1_000 });
+    const tasks = [{ topic: 't/0', payload: 'x'.repeat(600) }];
+    await queue.enqueueMany(tasks);
+    expect(await queue.enqueueMany(tasks, at(0))).toMatchObject([{ code: 'topic-full' }]);
+    await ackAll(queue, await queue.lease());
+    expect(await queue.enqueueMany(tasks, at(0))).toMatchObject([{ code: 'topic-full' }]);
+    expect(await ready(queue)).toBe(0);
+  });
+
   test('shares no receipt with another tenant, and keeps its numbers beside forbidden tasks', async ({ queue }) => {
     const [one, other] = [new ScopedQueue(queue, ['t/0']), new ScopedQueue(queue, ['t/1'])];
     const first = await one.enqueueMany(spread(6), at(0));

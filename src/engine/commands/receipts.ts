@@ -113,7 +113,8 @@ export class Receipt {
   #stored: Stored | null = null;
   readonly #entries: Entry[] = [];
   #hasNewEntries = false;
-  #hasAccepted = false;
+  /** Whether a repetition of this call could get another result without a receipt. */
+  #needsRow = false;
 
   /** @throws CacheMiss */
   constructor(state: State, key: KeyOf<'producer'>, now: number) {
@@ -134,7 +135,8 @@ export class Receipt {
     if (this.#isNew(sequence)) {
       const result = enqueue();
       this.#hasNewEntries = true;
-      this.#hasAccepted ||= result.id !== null;
+      // A duplicate could be enqueued after its dedup window, and a task for a full topic once that has room.
+      this.#needsRow ||= result.id !== null || result.code === 'topic-full';
       this.#entries.push([sequence, checksum, outcomeOf(result)]);
       return { result, isRepeat: false };
     }
@@ -152,10 +154,8 @@ export class Receipt {
 
   /** Replaces the stored receipt, if the call had new sequence numbers. */
   save(isStoreFull: boolean): void {
-    // Refused calls must take no space (Q10). So a full store gets no receipt, and a call without an accepted task gets
-    // no new row. A deduplicated task counts as accepted: without a receipt, a retry after the dedup window would
-    // enqueue it.
-    if (!this.#hasNewEntries || isStoreFull || (this.#row === null && !this.#hasAccepted)) return;
+    // Saves space (Q10): a full store gets no receipt, and a call with only invalid tasks gets no new row.
+    if (!this.#hasNewEntries || isStoreFull || (this.#row === null && !this.#needsRow)) return;
     const last = this.#entries.at(-1)![0];
     this.#state.put('producer', this.#row, {
       ...this.#key,
