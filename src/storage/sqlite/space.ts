@@ -3,16 +3,21 @@
  * of the file into free ones, and truncate the file. The setting costs no speed: 200,000 rows took 1.7 s with it, and
  * 1.9 s without.
  *
- * One step moves 64 pages in about 2 ms, and runs between commits. The file keeps free space of up to a quarter of its
+ * One step moves up to 64 pages in about 2 ms, and runs between commits. For each page, SQLite may search its whole list
+ * of free pages, which takes 0.5 ms with 4 GB free. So a step also ends by the clock. The file keeps free space of up to a quarter of its
  * used space, so that it does not shrink and grow with each wave of tasks.
  */
 import { rmSync, writeFileSync } from 'node:fs';
+import { setTimeout as sleep } from 'node:timers/promises';
 import type { Database } from 'better-sqlite3';
 import type { StoreSpace } from '../store.ts';
 import { logBytes } from './open-file.ts';
 import type { Snapshots } from './snapshot.ts';
 
 const STEP_PAGES = 64;
+const STEP_MS = 2;
+/** If moving one page makes a step too long, the work pauses for this multiple of the excess. */
+const REST_FACTOR = 4;
 /** Truncates the file after this many moved pages. A single truncation of 280 MB took 100 ms. */
 const TRUNCATE_PAGES = 1_024;
 /** The file may always keep this many free pages: 1 MiB. */
@@ -76,8 +81,12 @@ export class Space {
   async reclaim(): Promise<void> {
     let movedPages = 0;
     while (this.#db.open && !this.#snapshots.isOpen && this.#hasExcessFreePages()) {
-      await this.#writes.whenIdle(() => void this.#db.pragma(`incremental_vacuum(${STEP_PAGES})`));
-      movedPages += STEP_PAGES;
+      let step = { pages: 0, ms: 0 };
+      await this.#writes.whenIdle(() => {
+        step = this.#db.transaction(() => this.#movePages())();
+      });
+      movedPages += step.pages;
+      if (step.ms > 2 * STEP_MS) await sleep(REST_FACTOR * (step.ms - STEP_MS));
       if (movedPages < TRUNCATE_PAGES) continue;
       movedPages = 0;
       this.#checkpoint();
@@ -86,6 +95,15 @@ export class Space {
     // would grow the WAL again at once.
     if (movedPages > 0 || this.#writes.commits - this.#commitsSeen < IDLE_COMMITS) this.#checkpoint();
     this.#commitsSeen = this.#writes.commits;
+  }
+
+  /** Runs one step. @returns how many pages it has moved, and how long that took */
+  #movePages(): { pages: number; ms: number } {
+    const begunAt = performance.now();
+    let [pages, ms] = [0, 0];
+    for (; pages < STEP_PAGES && ms < STEP_MS; pages++, ms = performance.now() - begunAt)
+      this.#db.exec('PRAGMA incremental_vacuum(1)');
+    return { pages, ms };
   }
 
   #hasExcessFreePages(): boolean {

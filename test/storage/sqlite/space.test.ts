@@ -2,6 +2,7 @@ import { chmodSync, chownSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, it, onTestFinished, vi } from 'vitest';
 import { BulkDeletes } from '../../../src/storage/sqlite/bulk-deletes.ts';
+import { PAGE_BYTES } from '../../../src/storage/sqlite/format.ts';
 import { compactSqliteStore } from '../../../src/storage/sqlite/replace.ts';
 import { eventually } from '../../http/support/server.ts';
 import { ackAll, tasksOf, testQueue } from '../../support/queue.ts';
@@ -121,4 +122,18 @@ it('is given back at once by a compaction', async () => {
   const compacted = opened(path);
   expect(compacted.file!.space()).toMatchObject({ freeBytes: 0 });
   expect(await idsOf(compacted)).toEqual(range(3_900, 4_000));
+});
+
+it('Q10 moves fewer pages in a step if each takes long, as it does with gigabytes of free space', async () => {
+  const store = opened(tempFile());
+  await fill(store, 0, 2_000);
+  await trim(store, 0, 2_000);
+  let ms = 0;
+  vi.spyOn(performance, 'now').mockImplementation(() => ms++);
+  const steps = vi.spyOn(store, 'whenIdle');
+  const { bytes } = store.file!.space();
+  await store.file!.reclaim();
+  const movedPages = (bytes - store.file!.space().bytes) / PAGE_BYTES;
+  expect(movedPages).toBeGreaterThan(100);
+  expect(movedPages / steps.mock.calls.length).toBeLessThan(4);
 });
