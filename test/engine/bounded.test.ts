@@ -8,6 +8,7 @@ import { FairSemaphore } from '../../src/core/fair-semaphore.ts';
 import { EngineQueue } from '../../src/engine/queue.ts';
 import { StepScheduler } from '../../src/engine/scheduling/step-scheduler.ts';
 import { TimerQueue } from '../../src/engine/scheduling/timer-queue.ts';
+import { Expiries } from '../../src/engine/state/expiries.ts';
 import { OpenTasks } from '../../src/engine/state/open-tasks.ts';
 import { State } from '../../src/engine/state/state.ts';
 import { ScopedQueue, type TopicQueue } from '../../src/http/auth/scoped-queue.ts';
@@ -57,6 +58,36 @@ test('waiting tasks expire in any order, and later expiries read only their bloc
   expect(await reads()).toBeLessThanOrEqual(400);
   await server.pass(MINUTE);
   expect(server.queue.status()).toMatchObject({ expired: 1_000, ready: 0 });
+});
+
+test('a task with a time to live behind a backlog expires without a read of that backlog', async () => {
+  const { server, queue } = await started({ cacheBytes: 0 });
+  for (let call = 0; call < 3; call++) await queue.enqueue('a', tasksOf(1_000));
+  const reads = countReads();
+  await queue.enqueue('a', { payload: 1, ttlMs: 1_000 });
+  await server.pass(3_000);
+  expect(queue.status().expired).toBe(1);
+  expect(await reads()).toBeLessThanOrEqual(200);
+});
+
+test('after a restart, one search for due blocks serves a whole backlog', async ({ server, queue }) => {
+  for (let call = 0; call < 3; call++) await queue.enqueue('a', tasksOf(1_000));
+  await queue.enqueue('a', { payload: 1, ttlMs: 1_000 });
+  const due = vi.spyOn(Expiries.prototype, 'due');
+  await server.restart();
+  await server.pass(3_000);
+  expect(server.queue.status().expired).toBe(1);
+  expect(due).toHaveBeenCalledOnce();
+});
+
+test('a backlog that never ends keeps no expiry times of leased tasks', async ({ queue }) => {
+  const set = vi.spyOn(Expiries.prototype, 'set');
+  await queue.enqueue('a', tasksOf(400));
+  for (let call = 0; call < 10; call++) {
+    await queue.enqueue('a', tasksOf(400, { ttlMs: 1_000 * MINUTE }));
+    await ackAll(queue, await queue.lease({ max: 400 }));
+  }
+  expect(set.mock.contexts.find((context) => context instanceof Expiries)).toMatchObject({ size: 2 });
 });
 
 test('topics that are due together share a few bounded commits', async ({ server }) => {

@@ -2,17 +2,18 @@
  * The task expirer ends tasks whose time to live is over before their first lease, and dead letters after their
  * retention.
  *
- * A log is not sorted by expiry. So the first run reads all waiting tasks, and records the earliest expiry in each
+ * A log is not sorted by expiry. So the first run after a load reads all waiting tasks, and records the earliest expiry in each
  * block of consecutive ids. Later runs read only the blocks that are due.
  */
 import { KNOBS } from '../../core/knobs.ts';
 import type { TaskRow } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
 import { CacheMiss, forAll } from '../state/cache-miss.ts';
+import { Expiries } from '../state/expiries.ts';
 import { blockOf, stepSize } from '../state/steps.ts';
 import { dueTime, isUntouched } from '../state/task-row.ts';
 import { type Log, taskIn } from '../state/topic.ts';
-import { Deadlines, UNRECORDED } from '../util/deadlines.ts';
+import { UNRECORDED } from '../util/deadlines.ts';
 import { handleDeadline } from './lease-reaper.ts';
 
 /** In each log of a topic, expires the due tasks of one block of ids. @returns whether more blocks are due */
@@ -35,7 +36,7 @@ async function expireBlock(engine: Engine, log: Log): Promise<boolean> {
   const { name } = log.topic;
   const expiries = log.expiries ?? (await engine.resumableStep(name, () => markAllBlocksDue(engine, log)));
   const isCurrent = (): boolean => state.topics.get(name) === log.topic && log.expiries === expiries;
-  const [block, nextBlock] = expiries.due(env.now()).toSorted((a, b) => expiries.timeOf(a) - expiries.timeOf(b));
+  const block = expiries.nextBlock(env.now());
   let progress: Progress | null =
     block === undefined
       ? null
@@ -46,7 +47,7 @@ async function expireBlock(engine: Engine, log: Log): Promise<boolean> {
       isCurrent() ? expireStep(engine, log, expiries, block!, start, count) : null,
     );
   }
-  if (nextBlock !== undefined) return true;
+  if (expiries.hasPending) return true;
   await engine.resumableStep(name, () => {
     if (!isCurrent()) return;
     state.edit(log).wakeAt = expiries.size === 0 ? null : expiries.earliest();
@@ -56,9 +57,9 @@ async function expireBlock(engine: Engine, log: Log): Promise<boolean> {
   return false;
 }
 
-function markAllBlocksDue({ state }: Engine, log: Log): Deadlines {
+function markAllBlocksDue({ state }: Engine, log: Log): Expiries {
   const { scanCursor, nextId, wakeAt } = log;
-  const expiries = new Deadlines();
+  const expiries = new Expiries();
   if (wakeAt === null) return expiries;
   for (let block = blockOf(scanCursor); block <= blockOf(nextId - 1); block++) expiries.set(block, wakeAt, UNRECORDED);
   state.undo.set(log, 'expiries', expiries);
@@ -81,7 +82,7 @@ interface Progress {
 function expireStep(
   engine: Engine,
   log: Log,
-  expiries: Deadlines,
+  expiries: Expiries,
   block: number,
   start: Progress,
   maxRows: number,

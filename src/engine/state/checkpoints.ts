@@ -5,6 +5,7 @@
  */
 import { KNOBS } from '../../core/knobs.ts';
 import type { DelayedRow, Task, TaskRow } from '../../storage/tables.ts';
+import { Expiries } from './expiries.ts';
 import { assertTransition, invariant } from './invariants.ts';
 import { OpenTasks } from './open-tasks.ts';
 import { addToCount } from './prefixes.ts';
@@ -59,10 +60,15 @@ export function applyPurge(state: State, log: Log): void {
 
 /** Moves both cursors as far as the cached rows allow. */
 export function advanceCursors(state: State, log: Log, draft = state.edit(log)): void {
+  const from = log.scanCursor;
   if (log.ready === 0) draft.scanCursor = log.nextId;
   while (canAdvanceScan(log)) draft.scanCursor++;
   draft.completionCursor = Math.min(log.scanCursor, log.open?.lowestFrom(log.completionCursor) ?? log.scanCursor);
-  if (log.scanCursor < log.nextId) return;
+  if (log.scanCursor < log.nextId) {
+    // Drops the expiry times of the passed blocks. With a long time to live, they would pile up (Q10).
+    for (let block = blockOf(from); block < blockOf(log.scanCursor); block++) log.expiries?.delete(block, state.undo);
+    return;
+  }
   // No task waits for its first lease, so the log needs no expiry timer.
   draft.wakeAt = null;
   if (log.expiries !== null) state.undo.set(log, 'expiries', null);
@@ -128,6 +134,9 @@ function trackOpen({ undo }: State, log: Log, before: TaskRow | null, after: Tas
 function trackExpiry(state: State, log: Log, before: TaskRow | null, row: TaskRow): void {
   const at = dueTime(row);
   if (at === null) return;
+  // No other waiting task can expire. So tracking can begin here, and the task expirer need not read the backlog.
+  const isFirst = log.wakeAt === null && log.expiries === null;
+  if (isFirst && log.nextId - log.scanCursor > KNOBS.stepRows) state.undo.set(log, 'expiries', new Expiries());
   if (log.wakeAt === null || at < log.wakeAt) state.edit(log).wakeAt = at;
   if (log.expiries === null) return;
   const block = blockOf(row.id);

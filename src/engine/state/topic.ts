@@ -11,8 +11,8 @@ import { type Allowance, allowanceOf, closedBy, hasLimits, type LimitState } fro
 import { DEAD_TIER, ORDERED_TIER, TIERS } from '../../core/bounds.ts';
 import type { TopicSettings } from '../../core/settings.ts';
 import { type CheckpointRow, DELAYED_TIER, isActive, type TaskRow, type TopicRow } from '../../storage/tables.ts';
-import type { Deadlines } from '../util/deadlines.ts';
 import type { CacheEntry } from './cache-entry.ts';
+import type { Expiries } from './expiries.ts';
 import type { OpenTasks } from './open-tasks.ts';
 import { waitsFor } from './ordered-topics.ts';
 import { type Prefix, SettingsLayer } from './prefixes.ts';
@@ -65,7 +65,7 @@ export class Log {
    * For each block of ids (see `blockOf`), the earliest time at which one of its waiting tasks may expire. Null: that
    * time is `wakeAt` for all blocks.
    */
-  readonly expiries: Deadlines | null = null;
+  readonly expiries: Expiries | null = null;
   /** The parsed form of `trimMarks`, the oldest first. */
   readonly marks: readonly TrimMark[] = NO_MARKS;
   /**
