@@ -153,7 +153,33 @@ test('a burst of new topics reaches the tables a few at a time', () =>
     await queue.enqueueMany(namesOf('evil/', 1_000).map((topic) => ({ topic, payload: 1 })));
     await loop.sleep(3_000);
     expect(written).toBeGreaterThanOrEqual(1_000);
-    expect(most).toBeLessThan(100);
+    expect(most).toBeLessThan(150);
+  }));
+
+test("on a distant database, one tenant's extensions do not throttle the enqueues of another", () =>
+  inCluster(CLUSTER, async ({ queue, loop }) => {
+    const { write } = TableWriter.prototype;
+    vi.spyOn(TableWriter.prototype, 'write').mockImplementation(function (this: TableWriter, ...args) {
+      return loop.sleep(50).then(() => write.apply(this, args));
+    });
+    await queue.enqueueMany(namesOf('evil/', 1_000).map((topic) => ({ topic, payload: 1 })));
+    const leases = await leaseIds(queue, 'evil/*', 1_000);
+    const extendNext = async (): Promise<void> => {
+      const some = leases.splice(0, 4);
+      leases.push(...some);
+      await queue.settle({ extend: some.map((lease) => ({ ...lease, leaseMs: 600_000 })) });
+      await loop.sleep(100);
+    };
+    const longestEnqueue = async (): Promise<number> => {
+      let longest = 0;
+      for (let call = 0; call < 20; call++, await loop.sleep(250)) {
+        const begunAt = loop.now;
+        await queue.enqueue('good/t', Array(20).fill({ payload: CONTENT }));
+        longest = Math.max(longest, loop.now - begunAt);
+      }
+      return longest;
+    };
+    expect(await beside(loop, extendNext, longestEnqueue)).toBeLessThan(500);
   }));
 
 test('a pause does not wait behind the throttled enqueues of its topic', () => {

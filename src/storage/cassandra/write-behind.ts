@@ -7,7 +7,8 @@
  * refuses new tasks when the buffer is full.
  *
  * While a tenant is active, it paces its writes (Q10). A burst of one tenant's rows would otherwise occupy the event loop
- * and the nodes for seconds, and delay all commits. If the pace is too slow, the engine throttles new writes.
+ * and the nodes for seconds, and delay all commits. The pace rises while partitions wait for it. So a lasting
+ * backlog always comes from the database, never from the pace.
  */
 import { backoffMs } from '../../core/backoff.ts';
 import { KNOBS } from '../../core/knobs.ts';
@@ -30,12 +31,13 @@ const FLUSH_POLL_MS = 10;
 /**
  * The pace beside tenants:
  * - `KNOBS.pacedRows` rows may be under way. A partition counts as `rowsPerPartition` more, for its requests.
+ * - If partitions have waited for `n` ticks, `1 + n²` times as many may. After `backlogTicks`, the store is behind.
  * - A write counts for at most `countsMs` for each `KNOBS.pacedRows` of its rows, so that a silent or distant node
  *   does not hold up all others.
  * - While partitions wait, the service checks for room every `pollMs`.
  * - One partition has at most `batches` requests under way.
  */
-const PACE = { rowsPerPartition: 3, countsMs: 50, pollMs: 3, batches: 2 };
+const PACE = { rowsPerPartition: 3, backlogTicks: 2, countsMs: 50, pollMs: 3, batches: 2 };
 
 export class WriteBehind {
   readonly #keyspace: Keyspace;
@@ -78,8 +80,7 @@ export class WriteBehind {
    * may be fine.
    */
   get isBehind(): boolean {
-    const { monotonic } = this.#keyspace.runtime;
-    if (this.#waitingSince !== null && monotonic() - this.#waitingSince > KNOBS.writeBehindMs / TICKS) return true;
+    if (this.#waitedTicks > PACE.backlogTicks) return true;
     if (this.#healthyWrites === 0) return false;
     return this.#healthyWrites > KNOBS.backlogPartitions || this.#buffer.bytes > maxBacklogBytes();
   }
@@ -165,9 +166,10 @@ export class WriteBehind {
     const now = this.#keyspace.runtime.monotonic();
     const isPaced = this.#isTenantActive();
     const waitingSince = this.#waitingSince ?? now;
+    const maxRows = KNOBS.pacedRows * (1 + this.#waitedTicks ** 2);
     this.#waitingSince = null;
     for (const write of this.#paced) if (now > write.until) this.#paced.delete(write);
-    let room = this.#paced.values().reduce((left, { rows }) => left - rows, KNOBS.pacedRows);
+    let room = this.#paced.values().reduce((left, { rows }) => left - rows, maxRows);
     for (const partition of this.#due(now - KNOBS.writeBehindMs)) {
       if (this.#isOutOfMemory) return;
       if (!isPaced) void this.#write(partition);
@@ -182,6 +184,12 @@ export class WriteBehind {
         return;
       }
     }
+  }
+
+  /** How long due partitions have been waiting for the pace, in ticks. */
+  get #waitedTicks(): number {
+    if (this.#waitingSince === null) return 0;
+    return (this.#keyspace.runtime.monotonic() - this.#waitingSince) / (KNOBS.writeBehindMs / TICKS);
   }
 
   #due(changedBefore: number): Iterable<Partition> {
