@@ -6,7 +6,7 @@
  *
  * - **Round robin.** In each round of the event loop, each key runs calls for one slice. So a flood delays mostly its
  *   own key. After a slice, a tenant with a backlog skips `TURNS_OF_A_CALL` rounds, so that another tenant's call can
- *   finish. A key that has used little time gets a longer slice (`SAVED_SHARE`).
+ *   finish. A key that has used little time gets longer slices, and skips no round (`SAVINGS`).
  * - **Pauses.** The server cannot interrupt a call, so a long call stalls all keys. The scheduler pauses a tenant that
  *   causes too many stalls while another tenant is active.
  * - **Pacing.** A paused key may still make *urgent* calls, which keep leases alive. Its other calls are refused. Even
@@ -38,10 +38,10 @@ const ACTIVE_MS = 10_000;
 /** The length of a time slice while only one key is active. Longer slices put more calls into each commit. */
 const ALONE_SLICE_MS = 20;
 /**
- * The share of the time that a key saves for its next slice, up to `KEY_TIME.freeMs`. One tenant's background work can
- * make each round take 10 ms. With fixed slices, another tenant would then get only 2 % of the time.
+ * A key saves `share` of the time that passes, up to `maxMs`, and spends it in slices of up to `KEY_TIME.freeMs`. One
+ * tenant's background work can make each round take 20 ms. Without savings, another tenant would then get 1 % of the time.
  */
-const SAVED_SHARE = 1 / 8;
+const SAVINGS = { share: 1 / 8, maxMs: 20 };
 const EVENT_LOOP = { soon: setImmediate, monotonic: () => performance.now() };
 
 /**
@@ -72,7 +72,7 @@ interface KeyState extends Readonly<Record<LaneName, Lane>> {
   lastCallAt: number;
   /** The number of scheduler rounds that the key must still skip, so that another tenant's call can finish. */
   skips: number;
-  /** The time that the key has saved for its next slice, and when that was computed, by `threadTime`. */
+  /** The time that the key has saved, and when that was computed, by `threadTime`. */
   saved: { readonly ms: number; readonly at: number };
   /**
    * When the key's penalty ends. `#charge` postpones this time when the key blocks the event loop. The key is paused
@@ -297,14 +297,16 @@ export class KeyScheduler {
     }
     const isAlone = this.#keys.size === 1 || !this.#requiresKeys;
     const begunAt = threadTime();
-    const savedMs = Math.min(KEY_TIME.freeMs, key.saved.ms + (begunAt - key.saved.at) * SAVED_SHARE);
-    const until = performance.now() + (isAlone ? ALONE_SLICE_MS : Math.max(KEY_TIME.sliceMs, savedMs));
+    const savedMs = Math.min(SAVINGS.maxMs, key.saved.ms + (begunAt - key.saved.at) * SAVINGS.share);
+    const sliceMs = Math.min(KEY_TIME.freeMs, Math.max(KEY_TIME.sliceMs, savedMs));
+    const until = performance.now() + (isAlone ? ALONE_SLICE_MS : sliceMs);
     let served = 0;
     while ((served === 0 || performance.now() < until) && (await this.#runNext(account, key))) served++;
     const endedAt = threadTime();
     key.saved = { ms: Math.max(0, savedMs - (endedAt - begunAt)), at: endedAt };
     if (LANES.every((lane) => key[lane].calls.size === 0)) this.#backlogged.delete(account);
-    else if (served > 0 && this.#isOtherTenantActive(account, until)) key.skips = TURNS_OF_A_CALL;
+    else if (served > 0 && key.saved.ms < KEY_TIME.sliceMs && this.#isOtherTenantActive(account, until))
+      key.skips = TURNS_OF_A_CALL;
     return served > 0;
   }
 
