@@ -146,14 +146,14 @@ test('a burst of new topics reaches the tables a few at a time', () =>
     let [underWay, most, written] = [0, 0, 0];
     vi.spyOn(TableWriter.prototype, 'write').mockImplementation(async function (this: TableWriter, ...args) {
       most = Math.max(most, ++underWay);
-      await loop.sleep(10);
+      await loop.sleep(2);
       await write.apply(this, args);
       [underWay, written] = [underWay - 1, written + 1];
     });
     await queue.enqueueMany(namesOf('evil/', 1_000).map((topic) => ({ topic, payload: 1 })));
     await loop.sleep(3_000);
     expect(written).toBeGreaterThanOrEqual(1_000);
-    expect(most).toBeLessThan(150);
+    expect(most).toBeLessThan(100);
   }));
 
 test("on a distant database, one tenant's extensions do not throttle the enqueues of another", () =>

@@ -7,8 +7,8 @@
  * refuses new tasks when the buffer is full.
  *
  * While a tenant is active, it paces its writes (Q10). A burst of one tenant's rows would otherwise occupy the event loop
- * and the nodes for seconds, and delay all commits. The pace rises while partitions wait for it. So a lasting
- * backlog always comes from the database, never from the pace.
+ * and the nodes for seconds, and delay all commits. If partitions wait for the pace, the engine throttles new
+ * writes.
  */
 import { backoffMs } from '../../core/backoff.ts';
 import { KNOBS } from '../../core/knobs.ts';
@@ -31,13 +31,15 @@ const FLUSH_POLL_MS = 10;
 /**
  * The pace beside tenants:
  * - `KNOBS.pacedRows` rows may be under way. A partition counts as `rowsPerPartition` more, for its requests.
- * - If partitions have waited for `n` ticks, `1 + n²` times as many may. After `backlogTicks`, the store is behind.
- * - A write counts for at most `countsMs` for each `KNOBS.pacedRows` of its rows, so that a silent or distant node
- *   does not hold up all others.
+ * - If even the fastest write has taken longer than `nearMs`, the database is distant, and the limit grows in proportion.
+ * - After partitions have waited for one tick, the store is behind. After `patientTicks`, the limit doubles with each
+ *   tick. The engine never throttles leases and acks, so they could otherwise keep the store behind for ever.
+ * - A write counts for at most `countsMs` for each `KNOBS.pacedRows` of its rows, so that a silent node does not hold up
+ *   all others.
  * - While partitions wait, the service checks for room every `pollMs`.
  * - One partition has at most `batches` requests under way.
  */
-const PACE = { rowsPerPartition: 3, backlogTicks: 2, countsMs: 50, pollMs: 3, batches: 2 };
+const PACE = { rowsPerPartition: 3, nearMs: 5, patientTicks: 4, countsMs: 50, pollMs: 3, batches: 2 };
 
 export class WriteBehind {
   readonly #keyspace: Keyspace;
@@ -55,6 +57,8 @@ export class WriteBehind {
   readonly #paced = new Set<{ readonly rows: number; readonly until: number }>();
   /** Since when due partitions have been waiting for the pace. Null: none waits. */
   #waitingSince: number | null = null;
+  /** The duration of the fastest write. Null: none has ended yet. */
+  #fastestMs: number | null = null;
 
   /** @param isTenantActive see `Environment.isTenantActive` */
   constructor(
@@ -80,7 +84,7 @@ export class WriteBehind {
    * may be fine.
    */
   get isBehind(): boolean {
-    if (this.#waitedTicks > PACE.backlogTicks) return true;
+    if (this.#waitedTicks > 1) return true;
     if (this.#healthyWrites === 0) return false;
     return this.#healthyWrites > KNOBS.backlogPartitions || this.#buffer.bytes > maxBacklogBytes();
   }
@@ -166,7 +170,7 @@ export class WriteBehind {
     const now = this.#keyspace.runtime.monotonic();
     const isPaced = this.#isTenantActive();
     const waitingSince = this.#waitingSince ?? now;
-    const maxRows = KNOBS.pacedRows * (1 + this.#waitedTicks ** 2);
+    const maxRows = KNOBS.pacedRows * this.#distance * 2 ** Math.max(0, this.#waitedTicks - PACE.patientTicks);
     this.#waitingSince = null;
     for (const write of this.#paced) if (now > write.until) this.#paced.delete(write);
     let room = this.#paced.values().reduce((left, { rows }) => left - rows, maxRows);
@@ -178,12 +182,17 @@ export class WriteBehind {
         const write = { rows, until: now + PACE.countsMs * Math.ceil(rows / KNOBS.pacedRows) };
         room -= rows;
         this.#paced.add(write);
-        void this.#write(partition, PACE.batches).then(() => this.#paced.delete(write));
+        void this.#write(partition, Math.ceil(PACE.batches * this.#distance)).then(() => this.#paced.delete(write));
       } else {
         this.#waitingSince = waitingSince;
         return;
       }
     }
+  }
+
+  /** How many times slower than a near database the fastest write was. */
+  get #distance(): number {
+    return Math.max(1, (this.#fastestMs ?? 0) / PACE.nearMs);
   }
 
   /** How long due partitions have been waiting for the pace, in ticks. */
@@ -212,13 +221,15 @@ export class WriteBehind {
 
   async #writeWithRetries(partition: Partition, writes: readonly Write[], batches?: number): Promise<void> {
     const { database, runtime } = this.#keyspace;
-    const unwritten = new Set(writes);
+    const [unwritten, begunAt] = [new Set(writes), runtime.monotonic()];
     for (let attempt = 1; ; attempt++) {
       const healthy = Number(attempt === 1);
       this.#healthyWrites += healthy;
       try {
         await this.#writer.write(unwritten, attempt > 1, batches).finally(() => (this.#healthyWrites -= healthy));
         this.#stalled.delete(partition);
+        const tookMs = runtime.monotonic() - begunAt;
+        if (writes.length > 0) this.#fastestMs = Math.min(this.#fastestMs ?? tookMs, tookMs);
         return;
       } catch (error) {
         this.#stalled.add(partition);
