@@ -17,6 +17,15 @@ const row = (topic: string, version: number): TopicRow => ({
   generation: 0,
 });
 
+test('a partition that waits for its write stays due when its rows move to a newer record', () => {
+  const buffer = new RowBuffer(() => 0, 1);
+  for (let record = 0; record <= RECORDS; record++) {
+    const sent = buffer.send([{ table: 'topic', before: null, after: row(`t${record}`, 1) }], []);
+    buffer.confirm(buffer.draft([sent], record + 1, record - RECORDS), record + 1, record);
+  }
+  expect([...buffer.due(-1, 1)].map(({ name }) => name)).toEqual(['0/t0', '0/t1']);
+});
+
 test('rows that cannot be written move to the record that overwrites theirs', async () => {
   const buffer = new RowBuffer(() => 0, 1);
   const records: (readonly Write[])[] = [];

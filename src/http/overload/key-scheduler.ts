@@ -39,7 +39,7 @@ const ACTIVE_MS = 10_000;
 const ALONE_SLICE_MS = 20;
 /**
  * A key saves `share` of the time that passes, up to `maxMs`, and spends it in slices of up to `KEY_TIME.freeMs`. One
- * tenant's background work can make each round take 20 ms. Without savings, another tenant would then get 1 % of the time.
+ * tenant's background work can make each round take 20 ms. Without savings, another would get 1 % of the time.
  */
 const SAVINGS = { share: 1 / 8, maxMs: 20 };
 const EVENT_LOOP = { soon: setImmediate, monotonic: () => performance.now() };

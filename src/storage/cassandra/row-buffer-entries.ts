@@ -74,7 +74,7 @@ export interface Partition {
   readonly deletions: Map<string, Write>;
   /** The write in flight, and the row states that it will leave in the tables. Null: no write is in flight. */
   writing: { readonly writes: readonly Write[]; readonly states: ReadonlyMap<Entry, Row | null> } | null;
-  /** When the oldest unwritten change became durable, by the monotonic clock. */
+  /** When the oldest unwritten change became durable, by the monotonic clock. -Infinity: it is overdue. */
   dirtyAt: number;
 }
 

@@ -175,7 +175,10 @@ export class RowBuffer {
     this.#durableCommit = upTo;
     for (const partition of moved) {
       if (this.#writing.has(partition)) this.#writing.set(partition, record);
-      if (this.#dirty.delete(partition)) this.#dirty.set(partition, record);
+      if (!this.#dirty.has(partition)) continue;
+      // Keeps the partition at the front, and due. Behind younger ones, it would hide that the write-behind lags.
+      this.#dirty.set(partition, record);
+      partition.dirtyAt = Number.NEGATIVE_INFINITY;
     }
     for (const [entry, after] of states) {
       entry.durable = after;

@@ -6,9 +6,8 @@
  * `TableWriter`. It retries a failed write until `stop` is called. The journal keeps the rows meanwhile, and the store
  * refuses new tasks when the buffer is full.
  *
- * While a tenant is active, it paces its writes (Q10). A burst of one tenant's rows would otherwise occupy the event loop
- * and the nodes for seconds, and delay all commits. If partitions wait for the pace, the engine throttles new
- * writes.
+ * While a tenant is active, it paces its writes (Q10). A burst of one tenant's rows would otherwise occupy the event
+ * loop and the nodes for seconds, and delay all commits. If partitions wait for the pace, the engine throttles writes.
  */
 import { backoffMs } from '../../core/backoff.ts';
 import { KNOBS } from '../../core/knobs.ts';
@@ -31,11 +30,11 @@ const FLUSH_POLL_MS = 10;
 /**
  * The pace beside tenants:
  * - `KNOBS.pacedRows` rows may be under way. A partition counts as `rowsPerPartition` more, for its requests.
- * - If even the fastest write has taken longer than `nearMs`, the database is distant, and the limit grows in proportion.
+ * - If even the fastest write has taken longer than `nearMs`, the database is distant. The limit grows in proportion.
  * - After partitions have waited for one tick, the store is behind. After `patientTicks`, the limit doubles with each
  *   tick. The engine never throttles leases and acks, so they could otherwise keep the store behind for ever.
- * - A write counts for at most `countsMs` for each `KNOBS.pacedRows` of its rows, so that a silent node does not hold up
- *   all others.
+ * - A write counts for at most `countsMs` for each `KNOBS.pacedRows` of its rows, so that a silent node does not hold
+ *   up all others.
  * - While partitions wait, the service checks for room every `pollMs`.
  * - One partition has at most `batches` requests under way.
  */

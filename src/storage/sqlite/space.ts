@@ -3,9 +3,11 @@
  * of the file into free ones, and truncate the file. The setting costs no speed: 200,000 rows took 1.7 s with it, and
  * 1.9 s without.
  *
- * One step moves up to 64 pages in about 2 ms, and runs between commits. For each page, SQLite may search its whole list
- * of free pages, which takes 0.5 ms with 4 GB free. So a step also ends by the clock. The file keeps free space of up to a quarter of its
- * used space, so that it does not shrink and grow with each wave of tasks.
+ * One step moves up to 64 pages in about 2 ms, and runs between commits. For each page, SQLite may search its whole
+ * list of free pages, which takes 0.5 ms with 4 GB free. So a step also ends by the clock.
+ *
+ * The file keeps free space of up to a quarter of its used space, so that it does not shrink and grow with each
+ * wave of tasks.
  */
 import { rmSync, writeFileSync } from 'node:fs';
 import { setTimeout as sleep } from 'node:timers/promises';
