@@ -8,7 +8,8 @@
  *
  * Topics take turns by their prefixes, as in deficit round robin (Shreedhar and Varghese, 1995). A decision goes on
  * when its turns cover its size. So tenants get equal shares of bytes, however large their calls are. During a backlog,
- * the throttle pauses for `TURN_MS` whenever a turn's worth of bytes has passed. The decisions of one topic keep their order.
+ * the throttle pauses for `TURN_MS` whenever a turn's worth of bytes has passed. The decisions of one topic keep
+ * their order.
  */
 import type { Environment } from '../api/environment.ts';
 import { QueueError } from '../core/errors.ts';

@@ -2,8 +2,8 @@
  * The task expirer ends tasks whose time to live is over before their first lease, and dead letters after their
  * retention.
  *
- * A log is not sorted by expiry. So the first run after a load reads all waiting tasks, and records the earliest expiry in each
- * block of consecutive ids. Later runs read only the blocks that are due.
+ * A log is not sorted by expiry. So the first run after a load reads all waiting tasks, and records the earliest expiry
+ * in each block of consecutive ids. Later runs read only the blocks that are due.
  */
 import { KNOBS } from '../../core/knobs.ts';
 import type { TaskRow } from '../../storage/tables.ts';

@@ -1,4 +1,4 @@
-/** The earliest expiry time in each block of a log's waiting tasks (`blockOf`). The task expirer reads the due blocks. */
+/** The earliest expiry time in each block of a log's waiting tasks (`blockOf`), for the task expirer. */
 import { Deadlines } from '../util/deadlines.ts';
 
 export class Expiries extends Deadlines {
