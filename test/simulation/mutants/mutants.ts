@@ -328,6 +328,7 @@ export const MUTANTS: readonly Mutant[] = [
     'a segment behind an open task is deleted, although one of its tasks was settled later',
     'settled.filter((segment) => !marks.some((mark) => keeps(mark, segment)))',
     'settled',
+    { test: 'test/engine/retention.test.ts' },
   ),
   one(
     'trimmed-with-the-others',
