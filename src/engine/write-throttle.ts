@@ -8,8 +8,7 @@
  *
  * Topics take turns by their prefixes, as in deficit round robin (Shreedhar and Varghese, 1995). A decision goes on
  * when its turns cover its size. So tenants get equal shares of bytes, however large their calls are. During a backlog,
- * the throttle pauses for `TURN_MS` whenever a turn's worth of bytes has passed. The decisions of one topic keep
- * their order.
+ * the throttle pauses for `TURN_MS` before each turn's worth of bytes. The decisions of one topic keep their order.
  */
 import type { Environment } from '../api/environment.ts';
 import { QueueError } from '../core/errors.ts';
@@ -66,8 +65,8 @@ export class WriteThrottle {
    */
   readonly #sizeClasses = Array.from({ length: 33 }, () => new FairSemaphore(1));
   #waiting = 0;
-  /** The bytes that have passed since the last pause. So small decisions share a pause. */
-  #passedBytes = 0;
+  /** The bytes that may still pass before the next pause. So small decisions share a pause. */
+  #creditBytes = 0;
 
   constructor(engine: Context) {
     this.#engine = engine;
@@ -100,9 +99,10 @@ export class WriteThrottle {
     let bytesLeft = write.bytes;
     const takeTurn = async (): Promise<void> => {
       if (this.#hasBacklog) this.#checkMayWait(write, deadline);
-      const passedBytes = this.#passedBytes + Math.min(bytesLeft, turnBytes());
-      this.#passedBytes = passedBytes % turnBytes();
-      await (this.#hasBacklog && passedBytes >= turnBytes() ? pause(env, TURN_MS) : env.yieldToEventLoop?.());
+      this.#creditBytes -= Math.min(bytesLeft, turnBytes());
+      const needsPause = this.#creditBytes < 0;
+      if (needsPause) this.#creditBytes += turnBytes();
+      await (this.#hasBacklog && needsPause ? pause(env, TURN_MS) : env.yieldToEventLoop?.());
       bytesLeft -= turnBytes();
       if (bytesLeft <= 0) await new Promise<void>((endTurn) => admitted.resolve(endTurn));
     };
