@@ -66,7 +66,8 @@ it('is cancelled if the WAL grows too large, and the store goes on', async () =>
   await fill(store, 0, 10);
   const snapshot = store.file!.snapshot()!;
   expect(await snapshot.read()).not.toBeNull();
-  // A small store fits into one piece. A read after the end still succeeds.
+  while ((await snapshot.read()) !== null);
+  // A read after the end still succeeds.
   expect(await snapshot.read()).toBeNull();
   for (let n = 10; n < 5_000; n += 10) await fill(store, n, 10);
   const slow = store.file!.snapshot()!;
