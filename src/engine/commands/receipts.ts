@@ -113,7 +113,7 @@ export class Receipt {
   #stored: Stored | null = null;
   readonly #entries: Entry[] = [];
   #hasNewEntries = false;
-  /** Whether a repetition of this call could get another result without a receipt. */
+  /** Whether the call has a task that was accepted, or refused by a full topic. Only such a call creates a row. */
   #needsRow = false;
 
   /** @throws CacheMiss */
@@ -154,7 +154,7 @@ export class Receipt {
 
   /** Replaces the stored receipt, if the call had new sequence numbers. */
   save(isStoreFull: boolean): void {
-    // Saves space (Q10): a full store gets no receipt, and a call with only invalid tasks gets no new row.
+    // Saves space (Q10): a full store gets no receipt, and a new row is written only if it is needed.
     if (!this.#hasNewEntries || isStoreFull || (this.#row === null && !this.#needsRow)) return;
     const last = this.#entries.at(-1)![0];
     this.#state.put('producer', this.#row, {

@@ -134,7 +134,7 @@ function trackOpen({ undo }: State, log: Log, before: TaskRow | null, after: Tas
 function trackExpiry(state: State, log: Log, before: TaskRow | null, row: TaskRow): void {
   const at = dueTime(row);
   if (at === null) return;
-  // No other waiting task can expire. So tracking can begin here, and the task expirer need not read the backlog.
+  // If no other waiting task can expire, tracking begins here. The task expirer then need not read the backlog.
   const isFirst = log.wakeAt === null && log.expiries === null;
   if (isFirst && log.nextId - log.scanCursor > KNOBS.stepRows) state.undo.set(log, 'expiries', new Expiries());
   if (log.wakeAt === null || at < log.wakeAt) state.edit(log).wakeAt = at;

@@ -68,7 +68,7 @@ export function parseMarks(text: string, now: number): readonly TrimMark[] {
   const count = Math.ceil(values.length / FIELDS);
   return Array.from({ length: count }, (_, index) => {
     const [at = now, spanMs = 0, to = 0, ...bounds] = values.slice(FIELDS * index, FIELDS * (index + 1)).flat();
-    const kept = bounds.flatMap((first, at): SegmentRange[] => (at % 2 === 0 ? [[first, bounds[at + 1]!]] : []));
+    const kept = bounds.flatMap((first, i): SegmentRange[] => (i % 2 === 0 ? [[first, bounds[i + 1]!]] : []));
     // Caps the time at now. It lies in the future if the clock was ahead when it was stored.
     return { at: Math.min(at, now), spanMs, to: index === count - 1 ? null : to, kept: kept.length ? kept : NO_RANGES };
   });

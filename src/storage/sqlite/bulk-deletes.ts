@@ -1,7 +1,7 @@
 /**
  * Deletes trimmed tasks and expired rows in bulk: many rows per statement, without checking their versions.
  *
- * These statements find their rows by rowid. For `(a, b) IN (SELECT …)`, SQLite 3.55 may scan the whole table.
+ * Avoid `(a, b) IN (SELECT …)` here, because SQLite 3.55 may scan the whole table for it. Use the rowid instead.
  */
 import type { Database, Statement } from 'better-sqlite3';
 import type { FittedTrim, TrimmedRange } from '../store.ts';
