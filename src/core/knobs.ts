@@ -350,7 +350,7 @@ export const KNOBS = {
   pageRows: 100,
   /** The page size for scans of a whole table. */
   scanRows: 250,
-  /** The number of deleted rows that `skipPlaceholders` skips in one read. Cassandra warns above 1,000 tombstones. */
+  /** The number of deleted rows that `placeholderRun` passes in one read. Cassandra warns above 1,000 tombstones. */
   skippedRows: 1_000,
   /** The maximum number of keys in one read. */
   readKeys: 100,

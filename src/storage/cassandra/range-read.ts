@@ -1,9 +1,9 @@
 /** A range read fetches one partition page by page, and merges the pages with the unwritten rows of the row buffer. */
 import type { Table } from '../tables.ts';
-import { compareRows, hasParts, layoutOf, type Row, rowName, valueIn } from './partition-layout.ts';
+import { compareRows, layoutOf, type Row, rowName, valueIn } from './partition-layout.ts';
 import type { RowBuffer } from './row-buffer.ts';
 import { isWithin } from './row-buffer-entries.ts';
-import type { TableReader } from './table-reader.ts';
+import type { PlaceholderRun, TableReader } from './table-reader.ts';
 
 /**
  * One paged read of a partition. Use it only inside `RowBuffer.during`, which keeps changed rows buffered until it
@@ -35,8 +35,6 @@ export class RangeRead {
    * @param columns default: all
    */
   async fetch(limit: number, columns?: readonly string[]): Promise<void> {
-    if (this.#wasPageEmpty && this.last !== null && !hasParts(this.#table))
-      this.last = await this.#reader.skipPlaceholders(this.#table, this.last);
     const operator = this.last === null ? this.#operator : '>';
     const { rows, last } = await this.#reader.range(
       this.#table,
@@ -50,6 +48,17 @@ export class RangeRead {
     this.#wasPageEmpty = rows.length === 0;
     this.last = last;
     this.isEnd = last === null;
+  }
+
+  /**
+   * Skips the placeholders that follow a page without rows. The table must have no chunks.
+   * @returns the skipped run. Null: there is none
+   */
+  async skipPlaceholders(): Promise<PlaceholderRun | null> {
+    if (!this.#wasPageEmpty || this.last === null) return null;
+    const run = await this.#reader.placeholderRun(this.#table, this.last);
+    this.last = run?.last ?? this.last;
+    return run;
   }
 
   /** The rows that the fetched pages cover, in their latest state. */

@@ -76,6 +76,8 @@ export interface Partition {
   writing: { readonly writes: readonly Write[]; readonly states: ReadonlyMap<Entry, Row | null> } | null;
   /** When the oldest unwritten change became durable, by the monotonic clock. -Infinity: it is overdue. */
   dirtyAt: number;
+  /** The tables have all changes of the partition up to this timestamp. */
+  writtenUpTo: number;
 }
 
 /** A commit that is not durable yet. */

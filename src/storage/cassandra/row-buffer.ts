@@ -43,6 +43,8 @@ export class RowBuffer {
   readonly #monotonic: () => number;
   #lastCommit = 0;
   #durableCommit = 0;
+  /** The timestamp of the last durable record. */
+  #durableTime = 0;
   readonly #pins = new ReadPins();
   #baseBytes = 0;
   /** The estimated size of the unwritten changes. */
@@ -88,6 +90,11 @@ export class RowBuffer {
 
   partition(table: Table, key: object): Partition | undefined {
     return this.#partitions.get(partitionName(table, key));
+  }
+
+  /** A timestamp up to which the tables have all of this server's changes to the partition of a row. */
+  writtenUpTo(table: Table, key: object): number {
+    return this.partition(table, key)?.writtenUpTo ?? this.#durableTime;
   }
 
   /**
@@ -173,6 +180,7 @@ export class RowBuffer {
   /** Marks a draft as durable, which lets the write-behind write its rows. */
   confirm({ upTo, states, trims, moved, deletions }: Draft, time: number, record: number): void {
     this.#durableCommit = upTo;
+    this.#durableTime = time;
     for (const partition of moved) {
       if (this.#writing.has(partition)) this.#writing.set(partition, record);
       if (!this.#dirty.has(partition)) continue;
@@ -259,7 +267,9 @@ export class RowBuffer {
     const { writes, states, trims } = unwrittenOf(partition);
     partition.writing = { writes, states };
     partition.deletions.clear();
+    const time = this.#durableTime;
     await write(writes);
+    partition.writtenUpTo = time;
     for (const [entry, row] of states) [entry.written, entry.missedBy] = [row, this.#pins.last];
     for (const trim of trims) trim.missedBy = this.#pins.last;
     partition.writing = null;
@@ -312,6 +322,7 @@ export class RowBuffer {
       deletions: new Map(),
       writing: null,
       dirtyAt: 0,
+      writtenUpTo: this.#durableTime,
     };
     this.#partitions.set(name, partition);
     return partition;

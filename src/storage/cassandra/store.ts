@@ -38,6 +38,7 @@ import type { Journal } from './journal.ts';
 import type { Keyspace } from './keyspace.ts';
 import { LargeContent } from './large-content.ts';
 import { hasParts, partitionName, type Row, rowName } from './partition-layout.ts';
+import { PlaceholderMerger } from './placeholder-merger.ts';
 import { RangeRead } from './range-read.ts';
 import { RecordBatcher } from './record-batcher.ts';
 import { RowBuffer } from './row-buffer.ts';
@@ -65,6 +66,7 @@ export class CassandraStore implements AuditableStore {
   readonly #buffer: RowBuffer;
   readonly #commits: RecordBatcher;
   readonly #writeBehind: WriteBehind;
+  readonly #merger: PlaceholderMerger;
   #closing: Promise<void> | null = null;
 
   /** @param isTenantActive see `Environment.isTenantActive` */
@@ -79,6 +81,7 @@ export class CassandraStore implements AuditableStore {
     this.checkpoints = new TokenRangeWalk(keyspace, this.#buffer, this);
     this.#large = new LargeContent(writer, runtime);
     this.shardTable = new ShardTable(keyspace, journal, writer, () => this.#commit([], []));
+    this.#merger = new PlaceholderMerger(database, writer, this.#buffer, this.shardTable);
     this.#writeBehind = new WriteBehind(keyspace, journal, writer, this.#buffer, isTenantActive);
     this.#commits = new RecordBatcher(runtime, journal, this.#buffer, this.#large, this.#writeBehind, () => {
       // Flushes once the buffer is a quarter full. A few large tasks could fill it before the regular write is due.
@@ -216,10 +219,14 @@ export class CassandraStore implements AuditableStore {
 
   readPage<T extends Paged>(table: T, after: KeyOf<T> | null, limit: number): Promise<Page<T>> {
     return this.#buffer.during(table, null, async () => {
+      const merge = this.#merger.beforeRead(table);
       const read = this.#rangeRead(table, '>', after);
       await read.fetch(limit);
-      // Fetches once more after an empty page, because `RangeRead` then skips a long run of placeholders.
-      if (!read.isEnd && read.rows().length === 0) await read.fetch(limit);
+      if (!read.isEnd && read.rows().length === 0) {
+        const run = await read.skipPlaceholders();
+        if (run !== null) merge(run);
+        await read.fetch(limit);
+      }
       return read.page(limit) as unknown as Page<T>;
     });
   }

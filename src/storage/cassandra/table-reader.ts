@@ -35,6 +35,14 @@ import type { ReadScheduler } from './read-scheduler.ts';
 import type { Cells, Connection, RowsQuery, WideColumnDatabase, WideTable } from './wide-column.ts';
 import { wideTableOf } from './wide-tables.ts';
 
+/** Two placeholders of one table, with only placeholders between them. */
+export interface PlaceholderRun {
+  readonly first: Row;
+  readonly last: Row;
+  /** The number of placeholders between the two. */
+  readonly between: number;
+}
+
 export class TableReader {
   /** See `AuditableStore.tolerateLostContent`. */
   toleratesLostContent = false;
@@ -121,18 +129,18 @@ export class TableReader {
   }
 
   /**
-   * Skips the placeholders after a row, in a table without chunks. It reads only keys and versions, so its page can be
-   * much longer than a page of rows with payloads.
-   * @returns the last skipped placeholder, or `after` if there is none
+   * Reads the run of placeholders that begins with `first`, in a table without chunks. It reads only keys and versions,
+   * so its page can be much longer than a page of rows with payloads.
+   * @returns null if no placeholder follows `first`
    */
-  async skipPlaceholders(table: Table, after: Row): Promise<Row> {
-    const [wide, key] = [wideTableOf(table), placeOf(table, after)];
-    const range = { table: wide, key, from: Object.values(orderOf(table, after)), isInclusive: false };
+  async placeholderRun(table: Table, first: Row): Promise<PlaceholderRun | null> {
+    const [wide, key] = [wideTableOf(table), placeOf(table, first)];
+    const range = { table: wide, key, from: Object.values(orderOf(table, first)), isInclusive: false };
     const page = { columns: [...wide.clustering, 'version'], limit: KNOBS.skippedRows, pageRows: KNOBS.skippedRows };
     const keys = await this.#reads.run(nameIn(key), () => this.#breaker.readRange({ ...range, ...page }));
     const firstLive = keys.findIndex((row) => !isPlaceholder(row));
-    const last = firstLive < 0 ? keys.at(-1) : keys[firstLive - 1];
-    return last === undefined ? after : rowOf(table, { ...key, ...last });
+    const between = (firstLive < 0 ? keys.length : firstLive) - 1;
+    return between < 0 ? null : { first, last: rowOf(table, { ...key, ...keys[between] }), between };
   }
 
   /** Reads at most `limit` rows after a key, across partitions, in the database's order. */

@@ -11,6 +11,7 @@
 import pMap from 'p-map';
 import { FairSemaphore } from '../../core/fair-semaphore.ts';
 import { KNOBS } from '../../core/knobs.ts';
+import { afterName } from '../../core/names.ts';
 import { piecesOf } from '../pieces.ts';
 import { StoreUnavailableError, type TrimmedRange } from '../store.ts';
 import { expires, type Table } from '../tables.ts';
@@ -19,7 +20,7 @@ import { batched } from './combine-requests.ts';
 import type { IndexTables } from './index-tables.ts';
 import type { Journal } from './journal.ts';
 import type { Keyspace } from './keyspace.ts';
-import { hasParts, partitionName, placeOf, primaryKeyOf } from './partition-layout.ts';
+import { hasParts, layoutOf, partitionName, placeOf, primaryKeyOf } from './partition-layout.ts';
 import { type IndexWrite, isIndexWrite, keyOf, shardOfWrite, type Write } from './record.ts';
 import type { Cells, Mutation, WideColumnDatabase } from './wide-column.ts';
 import { GRACE_S, wideTableOf } from './wide-tables.ts';
@@ -154,6 +155,19 @@ export class TableWriter {
     return this.#send([
       { kind: 'delete', table: wideTableOf(table), key, range: partsOf(name), time },
       placeholder(table, { ...key, part: name }, time),
+    ]);
+  }
+
+  /**
+   * Deletes all rows between two deleted rows, and renews the placeholders of those two. The table must have one
+   * clustering column, which is a name.
+   */
+  deleteBetween(table: Table, first: object, last: object, time: number): Promise<void> {
+    const nameOf = (row: object) => (row as Cells)[layoutOf(table).order[0]!] as string;
+    const range = { from: afterName(nameOf(first)), to: nameOf(last) };
+    return this.#send([
+      { kind: 'delete', table: wideTableOf(table), key: placeOf(table, first), range, time },
+      ...[first, last].map((row) => placeholder(table, primaryKeyOf(table, row), time)),
     ]);
   }
 

@@ -153,8 +153,8 @@ export const KEYSPACE_MUTANTS: readonly Mutant[] = [
   onKeyspace(
     'live-row-skipped',
     'a read that skips placeholders also skips the first row after them',
-    'keys[firstLive - 1]',
-    'keys[firstLive]',
+    '(firstLive < 0 ? keys.length : firstLive) - 1',
+    'firstLive < 0 ? keys.length - 1 : firstLive',
   ),
   onKeyspace(
     'replaced-content-stays',

@@ -4,10 +4,11 @@ import { openKeyspace } from '../../../src/storage/cassandra/cql/connect.ts';
 import { Statements } from '../../../src/storage/cassandra/cql/statements.ts';
 import { readJournal, readRecords, readRevisions } from '../../../src/storage/cassandra/journal.ts';
 import { joinKeyspace } from '../../../src/storage/cassandra/open-store.ts';
-import type { Change } from '../../../src/storage/store.ts';
+import { type Change, pagesOf } from '../../../src/storage/store.ts';
 import { delayed, message, put, task } from '../../storage/rows.ts';
 import { keyspaceOf } from '../../support/cassandra/database.ts';
-import { database, openStore, queueOn, sharedKeyspace } from './support/keyspace.ts';
+import { until } from '../../support/server-process.ts';
+import { database, newKeyspace, openStore, queueOn, sharedKeyspace } from './support/keyspace.ts';
 
 describe.skipIf(database === null)('the tables behind the journal', () => {
   const address = sharedKeyspace();
@@ -79,6 +80,24 @@ describe.skipIf(database === null)('the tables behind the journal', () => {
     expect(await readRevisions(keyspace, [store.shardTable.name])).toEqual(new Map());
     expect(await keyspace.reader.find('task', rows)).toHaveLength(rows.length);
     expect(warnings).toEqual([]);
+  });
+
+  it('list rows in a few reads, however many were deleted between them', async () => {
+    const store = await openStore(newKeyspace());
+    const rows = Array.from({ length: 20_000 }, (_, index) => ({ id: `${100_000 + index}`, version: 1, value: '{}' }));
+    const live = rows.filter((_, index) => index % 7_000 === 3_000);
+    for (let at = 0; at < rows.length; at += 2_000) {
+      const changeOf = (row: (typeof rows)[number]): Change =>
+        live.includes(row) ? put('apiKey', null, row) : { table: 'apiKey', before: row, after: null };
+      await store.commit(rows.slice(at, at + 2_000).map(changeOf), []);
+      await store.scan('apiKey', null, 1);
+    }
+    await until(30_000, async () => {
+      const pages = await Array.fromAsync(pagesOf(store, 'apiKey'));
+      expect(pages.flat()).toEqual(live);
+      expect(pages.length).toBeLessThanOrEqual(2 * (live.length + 1));
+    });
+    expect(await store.scan('apiKey', null, 10)).toEqual(live);
   });
 
   it('can be read after more deletions than Cassandra allows tombstones in a read', async () => {
