@@ -187,6 +187,17 @@ test('a failover finishes the purge of a topic that no call loads', async ({ ser
   expect(queue.status().delayed).toBe(0);
 });
 
+test('a long purge of an urgent topic does not keep workers by priority from other topics', async ({ queue }) => {
+  for (let call = 0; call < 10; call++) await queue.enqueue('urgent', tasksOf(1_000, { priority: 9 }));
+  await queue.enqueue('other', { payload: 'other', priority: 1 });
+  let isPurged = false;
+  const purging = queue.purge('urgent').then(() => (isPurged = true));
+  await queue.enqueue('urgent', { payload: 'new', priority: 9 });
+  expect([payloadsOf(await queue.lease({ order: 'priority' })), isPurged]).toEqual([['other'], false]);
+  expect(payloadsOf(await queue.lease({ order: 'priority', waitMs: 10_000 }))).toEqual(['new']);
+  await purging;
+});
+
 test('a long poll cannot prefetch all of its tasks', async ({ queue }) => {
   await expect(queue.lease({ max: 1, ahead: 1, waitMs: 1_000 })).rejects.toThrow('/ahead: 1 is not');
   await expect(queue.lease({ max: 1, ahead: 2, waitMs: 1_000 })).rejects.toThrow('/ahead: 2 is not');

@@ -9,6 +9,7 @@ import { type Clock, settingsBy } from '../../api/environment.ts';
 import type { TopicCounts } from '../../api/queue.ts';
 import { type Allowance, allowanceOf, closedBy, hasLimits, type LimitState } from '../../core/allowance.ts';
 import { DEAD_TIER, ORDERED_TIER, TIERS } from '../../core/bounds.ts';
+import { KNOBS } from '../../core/knobs.ts';
 import type { TopicSettings } from '../../core/settings.ts';
 import { type CheckpointRow, DELAYED_TIER, isActive, type TaskRow, type TopicRow } from '../../storage/tables.ts';
 import type { CacheEntry } from './cache-entry.ts';
@@ -29,6 +30,9 @@ export const OPEN_TASK_BYTES = BYTES.openTask;
 export const LEASED_TASK_BYTES = BYTES.openTask + BYTES.lease;
 /** The estimated memory of a topic before it is loaded. It assumes two logs. */
 export const TYPICAL_TOPIC_BYTES = BYTES.topic + 2 * BYTES.log;
+
+/** The number of steps that a lease call may spend on a topic's purged tasks. Each step is one commit. */
+const PURGE_STEPS_PER_LEASE = 10;
 
 export class Log {
   readonly topic: Topic;
@@ -375,9 +379,19 @@ export class Topic {
     return this.group !== null && this.damage === null && !this.isHandedOver;
   }
 
-  /** How many more tasks may be leased now, given the topic's limits (Q9) and its setting `ordered`. */
+  /**
+   * Whether the topic's next task lies behind more purged tasks than a lease call should cancel. Lease calls then leave
+   * the topic to the purge. Otherwise a call by priority would serve no lower tier of any topic until the purge ends.
+   */
+  get isBehindPurge(): boolean {
+    if (this.row?.purging !== 1) return false;
+    const next = this.logs.findLast(({ tier, ready }) => tier < TIERS && ready > 0);
+    return (next?.purgedReady ?? 0) > PURGE_STEPS_PER_LEASE * KNOBS.stepRows;
+  }
+
+  /** How many more tasks may be leased now, given the topic's limits (Q9), its setting `ordered`, and a purge. */
   allowance(clock: Clock): Allowance {
-    if (waitsFor(this) !== null) return NO_LEASES;
+    if (waitsFor(this) !== null || this.isBehindPurge) return NO_LEASES;
     if (!hasLimits(this.settings)) return UNLIMITED;
     const settings = settingsBy(clock, this.settings);
     return allowanceOf(this.limitState(clock), this.counts().leased, settings, clock.monotonic());
