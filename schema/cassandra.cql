@@ -280,7 +280,8 @@ CREATE TABLE IF NOT EXISTS ebbmark.schedule (
   PRIMARY KEY ((shard), name)
 ) WITH comment = 'Leveled compaction: one partition is read as a list. Grace of ten days: a deleted row must not come back. Do not raise it.'
   AND compaction = {'class': 'LeveledCompactionStrategy', 'unchecked_tombstone_compaction': 'true'}
-  AND gc_grace_seconds = 864000;
+  AND gc_grace_seconds = 864000
+  AND memtable_flush_period_in_ms = 300000;
 
 -- API keys. The table holds only hashes of their secrets.
 CREATE TABLE IF NOT EXISTS ebbmark.api_key (

@@ -121,6 +121,13 @@ export const ATTACKS: Readonly<Record<string, Attack>> = {
   'far-cursor': { callers: 1, call: (evil) => evil.call(`GET ${TASKS}?order=newest&after=4-999999999999999`) },
   'long-query': { callers: 1, call: (evil) => evil.call(`GET /v1/topics?${'a&'.repeat(7_000)}`) },
   schedules: { callers: 1, call: (evil, index) => evil.call(`PUT /v1/schedules/evil%2F${index}`, schedule) },
+  'deleted-schedules': {
+    callers: 8,
+    call: async (evil, index) => {
+      await evil.call(`PUT /v1/schedules/evil%2Fgone-${index}`, { topic: 'evil/s', pattern: '0 0 * * *', payload: 0 });
+      await evil.call(`DELETE /v1/schedules/evil%2Fgone-${index}`);
+    },
+  },
   receipts: {
     callers: 32,
     call: (evil, index) => {

@@ -76,12 +76,18 @@ const OPTIONS: Readonly<Record<string, Options>> = {
   ],
 };
 
+const EXTRA_OPTIONS: Readonly<Record<string, string>> = {
+  // Most lookups of a message id find nothing, so the table needs a better Bloom filter than the default of 0.1.
+  message: 'bloom_filter_fp_chance = 0.01',
+  // Reads still pass merged placeholders (`placeholder-merger.ts`) until a flush drops them from the memtable.
+  schedule: 'memtable_flush_period_in_ms = 300000',
+};
+
 /** How long Cassandra keeps the tombstones of a table, in seconds. */
 export const graceOf = (table: string): number => OPTIONS[table]![1];
 
 export function optionsOf(table: string): string {
   const [compaction, graceS, reason] = OPTIONS[table]!;
-  // Most lookups of a message id find nothing, so the table needs a better Bloom filter than the default of 0.1.
-  const filter = table === 'message' ? '\n  AND bloom_filter_fp_chance = 0.01' : '';
-  return `WITH comment = '${reason}'\n  AND compaction = ${compaction}\n  AND gc_grace_seconds = ${graceS}${filter}`;
+  const extra = table in EXTRA_OPTIONS ? `\n  AND ${EXTRA_OPTIONS[table]}` : '';
+  return `WITH comment = '${reason}'\n  AND compaction = ${compaction}\n  AND gc_grace_seconds = ${graceS}${extra}`;
 }
