@@ -20,6 +20,8 @@ const ROW_BYTES = 300;
 const COUNTS_BYTES = 150;
 /** Rewritten large rows fill a local commit at this fraction of a step's limit, so that each step is sent at once. */
 const FULL_COMMIT_OF_STEP = 1 / 2;
+/** This many new tasks in different topics fill a local commit. In a large file, they change about 3 MB of pages. */
+const SCATTERED_TASKS = 150;
 const TEXTS = ['metadata', 'history', 'reason', 'messageId', 'worker', 'settings', 'value'] as const;
 /** The key columns. A commit includes them for each row, even if they have not changed. */
 const KEYS = ['topic', 'key'] as const;
@@ -81,6 +83,20 @@ export function rewriteBytes({ changedRows }: State, stepLimit: number): number 
     if (bytes > KNOBS.largeRowBytes) total += bytes;
   }
   return total * Math.ceil(KNOBS.recordBytes / (stepLimit * FULL_COMMIT_OF_STEP));
+}
+
+/**
+ * Converts the new tasks of the latest decision into bytes of a local commit, as `trimBytes` does. A task changes
+ * several pages of the file, unless it follows another task of its topic.
+ */
+export function scatterBytes({ changedRows }: State): number {
+  let [topics, last] = [0, ''];
+  for (const { table, before, after } of changedRows) {
+    if ((table !== 'task' && table !== 'delayed') || before !== null || after!.topic === last) continue;
+    last = after!.topic;
+    topics++;
+  }
+  return topics * Math.ceil(KNOBS.recordBytes / SCATTERED_TASKS);
 }
 
 function inlineBytesOf(changes: readonly Change[]): number {

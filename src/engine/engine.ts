@@ -30,6 +30,7 @@ import {
   MAX_WRITTEN_BYTES,
   newContentBytes,
   rewriteBytes,
+  scatterBytes,
   trimBytes,
 } from './commit-size.ts';
 import { Counters } from './counters.ts';
@@ -304,7 +305,8 @@ export class Engine {
           workingSet?.unpin();
           releaseContent = this.writeAhead.end(decide);
           // Counts large content in full, because the commit must write it if its write-ahead has failed.
-          writtenBytes += commits.isRemote ? newContentBytes(state.changedRows) : trimBytes(state, this.store.trimRows);
+          if (commits.isRemote) writtenBytes += newContentBytes(state.changedRows);
+          else writtenBytes += trimBytes(state, this.store.trimRows) + scatterBytes(state);
           if (this.steps.areShort) writtenBytes += rewriteBytes(state, this.steps.bytes);
           if (needsCommit(answer) || !commits.isRemote) await commits.join(writtenBytes);
           // Starts a commit without waiting for it. It is needed to store the changes, or to free memory: eviction runs
@@ -358,6 +360,8 @@ export class Engine {
     let size = maxItems;
     do {
       const offset = results.length;
+      // A local commit blocks the event loop. So the later steps of all calls take turns, like other long work.
+      if (offset > 0 && !this.commits.isRemote) await this.steps.turn();
       const step = items.slice(offset, offset + size);
       const options = { maxBytes: step.length > 1 ? KNOBS.stepBytes : undefined, isLongWork: offset > 0 };
       try {

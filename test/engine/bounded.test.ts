@@ -198,6 +198,15 @@ test('a long purge of an urgent topic does not keep workers by priority from oth
   await purging;
 });
 
+test('parallel enqueues into many new topics are stored in small commits', async ({ queue, store }) => {
+  const commits = vi.spyOn(store, 'commit');
+  const calls = times(4, (call) => times(1_000, (at) => ({ topic: `new/${call}-${at}`, payload: 1 })));
+  await Promise.all(calls.map((tasks) => queue.enqueueMany(tasks)));
+  const tasksPerCommit = commits.mock.calls.map(([changes]) => changes.filter(({ table }) => table === 'task').length);
+  expect(Math.max(...tasksPerCommit)).toBe(200);
+  expect(queue.status().ready).toBe(4_000);
+});
+
 test('a long poll cannot prefetch all of its tasks', async ({ queue }) => {
   await expect(queue.lease({ max: 1, ahead: 1, waitMs: 1_000 })).rejects.toThrow('/ahead: 1 is not');
   await expect(queue.lease({ max: 1, ahead: 2, waitMs: 1_000 })).rejects.toThrow('/ahead: 2 is not');

@@ -112,7 +112,7 @@ export async function enqueueMany(
     for (const receipt of receipts.values()) receipt.save(isStoreFull());
     return answers.slice(earlier.length);
   };
-  const answers = await engine.executeInSteps(items, decideStep, addFaults, itemsPerStep(items));
+  const answers = await engine.executeInSteps(items, decideStep, addFaults, itemsPerStep(engine, items));
   for (const [at, { index }] of items.entries()) results[index] = answers[at]!.result;
   countResults(
     engine.counters,
@@ -122,12 +122,16 @@ export async function enqueueMany(
 }
 
 /**
- * The number of items in one step. It is smaller if the topics have many prefixes, because each prefix has a row of
- * counts to load and write (Q10).
+ * The number of items in one step (Q10). It is smaller in two cases:
+ * - The topics have many prefixes. Each prefix has a row of counts to load and write.
+ * - Many topics are not resident. A local store blocks the event loop while it loads them, and writes their pages.
  */
-function itemsPerStep(items: readonly Item[]): number {
-  const prefixes = new Set([...new Set(items.map(({ topic }) => topic))].flatMap(prefixesOf));
-  return Math.ceil(items.length / Math.max(1, Math.round(prefixes.size / KNOBS.prefixesPerEnqueue)));
+function itemsPerStep({ state, commits }: Engine, items: readonly Item[]): number {
+  const topics = [...new Set(items.map(({ topic }) => topic))];
+  const prefixes = new Set(topics.flatMap(prefixesOf));
+  const loads = commits.isRemote ? 0 : topics.filter((topic) => !state.topics.has(topic)).length;
+  const steps = Math.round(Math.max(prefixes.size / KNOBS.prefixesPerEnqueue, loads / KNOBS.stepRows));
+  return Math.ceil(items.length / Math.max(1, steps));
 }
 
 function itemOf(task: TopicTask, index: number, position: number, shards: number): Item | QueueError {
