@@ -52,7 +52,8 @@ export async function auditStore(store: AuditableStore, options: AuditOptions = 
   }
   for await (const row of scanRows(store, 'topic')) await checkSettings(audit, 'topic', row.topic, row);
   for await (const row of scanRows(store, 'prefix')) await checkSettings(audit, 'prefix', row.prefix, row);
-  for await (const page of pagesOf(store, 'schedule')) for (const row of page) await checkSchedule(audit, row);
+  for await (const page of pagesOf(store, 'schedule'))
+    for (const row of await store.read('schedule', page)) await checkSchedule(audit, row!);
   const { entries, messages, findings } = audit;
   return { store: store.description, entries, messages, deletedIds, ...findings.report() };
 }

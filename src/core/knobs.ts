@@ -230,7 +230,7 @@ export const KNOBS = {
   recentPrefixChanges: 200,
   /** The period at which the outcomes of a schedule's tasks are copied into its row (`run-recorder.ts`). */
   runRecorderMs: RECORD_RUNS_MS,
-  /** The number of schedules in one read. Each row has a payload, so a read takes up to 4 MiB. */
+  /** The number of schedules in one read. With their payloads, a read takes up to 4 MiB. */
   schedulePageRows: 16,
   /** The page size of `scanPages`, which reads a whole table. */
   auditPageRows: 1_000,

@@ -28,7 +28,7 @@ import {
   type KeysRequest,
   type LoadRequest,
   type RangeRequest,
-  type SizedContentKey,
+  type SizedKey,
   type TopicRequest,
   topicOf,
 } from './state/cache-miss.ts';
@@ -218,7 +218,7 @@ export class Loader {
   #largeBytesOfKey(table: CachedTable, key: object): number {
     const { topics } = this.#context.state;
     if (table === 'task') return largeBytesOf(topics, key as KeyOf<'task'>);
-    if (table === 'content') return (key as SizedContentKey).bytes;
+    if (table === 'content' || table === 'schedule') return (key as Partial<SizedKey<typeof table>>).bytes ?? 0;
     if (table !== 'delayed') return 0;
     return largeBytesOf(topics, { topic: (key as KeyOf<'delayed'>).topic, tier: DELAYED_TIER, id: 0 });
   }

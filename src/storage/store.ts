@@ -59,8 +59,11 @@ export interface DelayedPage {
   readonly next: KeyOf<'delayed'> | null;
 }
 
+/** A row in a page. It may lack the long columns of a schedule, so that a list need not fetch each payload (Q10). */
+export type PageRow<T extends Paged> = Omit<Rows[T], 'payload' | 'metadata'>;
+
 export interface Page<T extends Paged> {
-  readonly rows: readonly Rows[T][];
+  readonly rows: readonly PageRow<T>[];
   /** The next page begins after this key. Null: this page is the last one. */
   readonly last: KeyOf<T> | null;
 }
@@ -199,7 +202,7 @@ export async function* pagesOf<T extends Paged>(
   store: Pick<Store, 'readPage' | 'shards'>,
   table: T,
   runtime?: Pick<Runtime, 'timer'>,
-): AsyncGenerator<readonly Rows[T][]> {
+): AsyncGenerator<readonly PageRow<T>[]> {
   const limit = table === 'schedule' ? KNOBS.schedulePageRows : store.shards > 1 ? KNOBS.sharedPageRows : 1_000;
   const read = async (after: KeyOf<T>, tries = PAGE_RETRY.tries): Promise<Page<T>> => {
     try {

@@ -1,5 +1,6 @@
 /** One tenant's large rows must not fill the connections to Cassandra, which commits use too (Q10). */
 import { expect, test, vi } from 'vitest';
+import { PAYLOAD_BYTES } from '../../src/core/bounds.ts';
 import { KNOBS } from '../../src/core/knobs.ts';
 import { formatLeaseToken } from '../../src/core/lease-token.ts';
 import { CassandraStore } from '../../src/storage/cassandra/store.ts';
@@ -45,6 +46,19 @@ test('forged reports read large tasks a few at a time', () =>
     const forged = TOPICS.map((topic) => formatLeaseToken('A'.repeat(22), { topic, tier: 5, id: 0 }));
     await Promise.all(forged.map((leaseId) => queue.settle({ ack: [{ leaseId }] })));
     expect(reads.peak).toBe(FITTING);
+  }));
+
+test('callers read large schedules a few at a time, and lists fetch no payloads', () =>
+  inCluster(CLUSTER, async ({ queue, loop, data }) => {
+    const schedule = { topic: 't', pattern: '0 0 1 1 *', payload: payload.slice(0, 250_000) };
+    for (const name of TOPICS) await queue.setSchedule(name, schedule);
+    await loop.sleep(10_000);
+    const pages = vi.spyOn(data, 'readRange');
+    const reads = watchConcurrency(CassandraStore.prototype, 'read', (table) => table === 'schedule');
+    await Promise.all(TOPICS.flatMap((name) => [queue.schedule(name), queue.schedules({ prefix: name })]));
+    expect(reads.peak).toBe(KNOBS.transferBytes / PAYLOAD_BYTES);
+    const queries = pages.mock.calls.flatMap(([query]) => (query.table.name === 'schedule' ? query : []));
+    expect(new Set(queries.map(({ columns }) => columns?.includes('payload')))).toEqual(new Set([false]));
   }));
 
 test('one large task does not make the reads of the small tasks before it take turns', () =>

@@ -41,9 +41,10 @@ import {
   stateOf,
 } from '../../core/schedule.ts';
 import type { TopicSettings } from '../../core/settings.ts';
-import { type Page, pagesOf } from '../../storage/store.ts';
+import { type Page, type PageRow, pagesOf } from '../../storage/store.ts';
 import type { KeyOf } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
+import type { SizedKey } from '../state/cache-miss.ts';
 import { withDecoding, withReserved } from '../state/read-budget.ts';
 import { isDamageError } from '../state/state.ts';
 import { decode, decodedBytes, metadataOf } from '../state/task-content.ts';
@@ -124,7 +125,7 @@ export async function schedules(engine: Engine, request: FullArgs<'schedules'>[0
   const isOutside = ({ name }: KeyOf<'schedule'>): boolean => !name.startsWith(prefix);
   const isAtStart = compareNames(after, prefix) < 0;
   // Reads the schedule whose name equals the prefix separately, because `readPage` begins only after that name.
-  const first = await engine.execute(() => (isAtStart ? engine.state.get('schedule', { name: prefix }) : null));
+  const first = await engine.execute(() => (isAtStart ? engine.state.get('schedule', sizedKey(prefix)) : null));
   const page: ScheduleSummary[] = first === null ? [] : [summaryOf(first)];
   let from: KeyOf<'schedule'> | null = { name: isAtStart ? prefix : after };
   while (from !== null && !isOutside(from) && page.length < limit) {
@@ -156,8 +157,11 @@ function unchanged({ state }: Engine, row: ScheduleRow): ScheduleRow | null {
   return stored?.incarnation === row.incarnation && stored.version === row.version ? stored : null;
 }
 
+/** The key for a caller's read. It announces the largest size, so that a flood of such reads takes turns (Q10). */
+const sizedKey = (name: string): SizedKey<'schedule'> => ({ name, bytes: PAYLOAD_BYTES });
+
 function existingSchedule({ state }: Engine, name: string): ScheduleRow {
-  const row = state.get('schedule', { name: checkScheduleName(name) });
+  const row = state.get('schedule', sizedKey(checkScheduleName(name)));
   if (row === null) throw scheduleNotFound(name);
   return row;
 }
@@ -372,7 +376,7 @@ function nextFirings({ pattern, timeZone }: ScheduleDefinition, after: number): 
   return times;
 }
 
-function summaryOf(row: ScheduleRow): ScheduleSummary {
+function summaryOf(row: PageRow<'schedule'> & Partial<ScheduleRow>): ScheduleSummary {
   const {
     incarnation: _incarnation,
     version: _version,

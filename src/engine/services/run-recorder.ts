@@ -7,8 +7,8 @@
  * need not read all schedules again.
  */
 import { QueueError } from '../../core/errors.ts';
-import { formatRuns, parseRuns, type Run, type ScheduleRow } from '../../core/schedule.ts';
-import { pagesOf } from '../../storage/store.ts';
+import { formatRuns, parseRuns, type Run } from '../../core/schedule.ts';
+import { type PageRow, pagesOf } from '../../storage/store.ts';
 import { getTask } from '../queries/get-task.ts';
 import { isOverdue } from '../scanner-messages.ts';
 import { changed } from '../state/task-row.ts';
@@ -27,7 +27,7 @@ export async function recordRuns(context: ServiceContext, rescuer: Rescuer): Pro
   }
 }
 
-async function recordRunsOf(context: ServiceContext, row: ScheduleRow): Promise<void> {
+async function recordRunsOf(context: ServiceContext, row: PageRow<'schedule'>): Promise<void> {
   const { engine, run } = context;
   const runs: Run[] = [];
   for (const one of parseRuns(row.lastTasks)) runs.push(await withOutcome(context, row.topic, one));

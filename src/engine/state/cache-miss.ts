@@ -11,12 +11,8 @@ export type KeysRequest = {
   readonly [T in CachedTable]: { readonly table: T; readonly keys: readonly KeyOf<T>[] };
 }[CachedTable];
 
-/**
- * The key of a row in the table `content`, with the row's size. The loader reserves that much memory before the read.
- */
-export interface SizedContentKey extends KeyOf<'content'> {
-  readonly bytes: number;
-}
+/** The key of a row, with a bound for the row's size. The loader reserves that much memory before the read. */
+export type SizedKey<T extends 'content' | 'schedule'> = KeyOf<T> & { readonly bytes: number };
 
 /** Asks for `limit` consecutive tasks of a log. The loader may read more to save reads, or fewer to save memory. */
 export interface RangeRequest {
@@ -65,12 +61,13 @@ export class CacheMiss {
   }
 }
 
-/** The first topic whose rows these requests ask for. Empty: the rows belong to no topic. */
+/** The first topic or schedule whose rows these requests ask for. Empty: the rows belong to neither. */
 export function topicOf(requests: readonly LoadRequest[]): string {
   for (const request of requests) {
     if ('log' in request) return request.log.topic.name;
     const [key] = 'keys' in request ? request.keys : [request];
     if (key !== undefined && 'topic' in key) return key.topic;
+    if ('table' in request && request.table === 'schedule') return (key as KeyOf<'schedule'>).name;
   }
   return '';
 }

@@ -19,7 +19,7 @@ import {
   type Task,
 } from '../../storage/tables.ts';
 import { damageIn } from '../damaged-topics.ts';
-import type { SizedContentKey } from './cache-miss.ts';
+import type { SizedKey } from './cache-miss.ts';
 import type { State } from './state.ts';
 import { isSettled } from './task-row.ts';
 
@@ -28,7 +28,7 @@ interface Storage {
   readonly store: Pick<Store, 'largeBytes'>;
 }
 
-export const sized = (key: KeyOf<'content'>, reference: Content | null): SizedContentKey => ({
+export const sized = (key: KeyOf<'content'>, reference: Content | null): SizedKey<'content'> => ({
   ...key,
   bytes: contentBytes(reference),
 });

@@ -221,11 +221,11 @@ export class CassandraStore implements AuditableStore {
     return this.#buffer.during(table, null, async () => {
       const merge = this.#merger.beforeRead(table);
       const read = this.#rangeRead(table, '>', after);
-      await read.fetch(limit);
+      await read.fetch(limit, HEAD_COLUMNS[table]);
       if (!read.isEnd && read.rows().length === 0) {
         const run = await read.skipPlaceholders();
         if (run !== null) merge(run);
-        await read.fetch(limit);
+        await read.fetch(limit, HEAD_COLUMNS[table]);
       }
       return read.page(limit) as unknown as Page<T>;
     });

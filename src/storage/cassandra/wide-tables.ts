@@ -154,5 +154,9 @@ export const WIDE_TABLES: readonly WideTable[] = [...OF_ENGINE.values(), ACTIVE,
 const LONG_COLUMNS: readonly string[] = [...CONTENTS, 'metadata', 'history', 'reason', 'messageId'];
 const headColumnsOf = (table: Table): readonly string[] =>
   wideTableOf(table).columns.flatMap(([name]) => (LONG_COLUMNS.includes(name) ? [] : name));
-/** The columns of a task that are always short, by table. */
-export const HEAD_COLUMNS = { task: headColumnsOf('task'), delayed: headColumnsOf('delayed') };
+/** The columns that are always short, for each table that has long ones. */
+export const HEAD_COLUMNS: { readonly [T in Table]?: readonly string[] } = {
+  task: headColumnsOf('task'),
+  delayed: headColumnsOf('delayed'),
+  schedule: headColumnsOf('schedule'),
+};
