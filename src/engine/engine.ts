@@ -19,10 +19,10 @@ import type { Queue } from '../api/queue.ts';
 import type { CheckedLease } from '../api/validate.ts';
 import { MAX_PAYLOAD_BYTES } from '../core/bounds.ts';
 import { QueueError } from '../core/errors.ts';
-import { FairSemaphore } from '../core/fair-semaphore.ts';
 import { KNOBS } from '../core/knobs.ts';
 import { FencedError, type Store, StoreDamagedError, StoreUnavailableError } from '../storage/store.ts';
 import { shardOfRow, type Table } from '../storage/tables.ts';
+import { Backpressure } from './backpressure.ts';
 import { watchForJump } from './clock-jump.ts';
 import {
   commitContentBytes,
@@ -158,8 +158,6 @@ export class Engine {
   readonly writeAhead: ContentWriteAhead;
   readonly memory: MemoryBudget;
   readonly purges = new RunningPurges();
-  /** Gives turns to the enqueues that wait for room. See `commands/backpressure.ts`. */
-  readonly backpressure = new FairSemaphore(1);
   readonly leases = new LeaseIndex();
   /** The lease calls that wait at this server only for tasks of its peers. The list of workers shows them. */
   readonly waitingForPeers = new Set<CheckedLease>();
@@ -190,6 +188,7 @@ export class Engine {
   /** The end of the last interval without any activity. The history recorder stores no row for such an interval. */
   idleUntil = 0;
   readonly #writeWindow = new WriteWindow(this);
+  readonly #backpressure = new Backpressure(this);
   readonly #writeThrottle = new WriteThrottle(this);
   #isServePending = false;
 
@@ -284,6 +283,7 @@ export class Engine {
     let releaseContent: (() => void) | null = null;
     let checkClock: (() => void) | undefined;
     let endTurn: (() => void) | null = null;
+    let hasWaitedForRoom = false;
     try {
       for (let loads = 1; ; loads++) {
         commits.assertNotStalled();
@@ -317,7 +317,12 @@ export class Engine {
         this.#checkRoomForTopics(answer);
         if (commits.isRemote) checkClock ??= watchForJump(this.env);
         if (answer instanceof Throttled) endTurn = await this.#writeThrottle.admit(answer.write, isLongWork);
-        else {
+        else if (!hasWaitedForRoom && this.#backpressure.holdsBack(answer)) {
+          hasWaitedForRoom = true;
+          workingSet?.end();
+          workingSet = undefined;
+          await this.#backpressure.untilRoomFor(answer);
+        } else {
           workingSet ??= new WorkingSet(loader, state.residents.cache, maxBytes);
           await workingSet.load(answer);
           // Yields after many loads. SQLite answers synchronously, so a long chain of reads would block the event loop.
@@ -334,8 +339,7 @@ export class Engine {
       else if (workingSet !== undefined) void commits.join();
       throw error;
     } finally {
-      workingSet?.unpin();
-      workingSet?.release();
+      workingSet?.end();
       releaseContent ??= this.writeAhead.end(decide);
       releaseContent?.();
     }

@@ -63,8 +63,13 @@ export class WorkingSet {
     this.#pin?.end();
   }
 
-  /** Returns the reservation to the read budget. */
-  release(): void {
+  /** Gives up the pin and the reservation. */
+  end(): void {
+    this.unpin();
+    this.#release();
+  }
+
+  #release(): void {
     this.#loader.budget.rows.release(this.#reservedBytes);
     this.#reservedBytes = 0;
   }
@@ -85,7 +90,7 @@ export class WorkingSet {
   #releaseBeforeLongWait(requests: readonly LoadRequest[]): void {
     const isSlow = requests.some((request) => this.#loader.awaitsSlowLoad(request));
     if ((isSlow && !this.#mayRepeatSlowLoad) || requests.some((request) => 'written' in request && !request.isOwn))
-      this.release();
+      this.#release();
     this.#hasLoadedSlowly ||= isSlow;
   }
 
@@ -104,7 +109,7 @@ export class WorkingSet {
     const grown = Math.max(bytes, 2 * this.#reservedBytes);
     // Releases the old reservation first. Two calls that each held a part of the budget while they waited for more
     // could deadlock.
-    this.release();
+    this.#release();
     this.#reservedBytes = grown;
     return this.#loader.budget.rows.reserve(topic, grown);
   }

@@ -1,6 +1,8 @@
-/** A server that cannot keep up slows its publishers down, and says so (Q10). */
+/** A server that cannot keep up slows its callers down, and says so (Q10). */
 import { expect, onTestFinished, test, vi } from 'vitest';
+import type { Queue } from '../../src/api/queue.ts';
 import type { QueueError } from '../../src/core/errors.ts';
+import { formatLeaseToken } from '../../src/core/lease-token.ts';
 import { namesOf } from './support/parking.ts';
 import { Server } from './support/server.ts';
 
@@ -32,6 +34,30 @@ test.each(['enqueue', 'enqueueMany'])('%s waits while topics with due work overf
   promoting.resolve();
   while (onEnd.mock.calls.length === 0) await Promise.race([server.pass(10), publishing]);
   expect(queue.status().enqueued).toBe(600);
+});
+
+const LOADING_CALLS: Readonly<Record<string, (queue: Queue, topic: string) => Promise<unknown>>> = {
+  list: (queue, topic) => queue.topics({ prefix: topic }),
+  read: (queue, topic) => queue.topic(topic),
+  lease: (queue, topic) => queue.lease({ topics: [topic], priorities: [0] }),
+  settlement: (queue, topic) =>
+    queue.settle({ ack: [{ leaseId: formatLeaseToken('A'.repeat(22), { topic, tier: 5, id: 0 }) }] }),
+};
+
+test.each(Object.entries(LOADING_CALLS))('a %s loads no more due topics than fit into memory', async (_name, call) => {
+  const { server, queue, promoting } = await startedWithStuckPromoter();
+  const topics = namesOf('t', 2_000);
+  for (const topic of topics) await queue.enqueue(topic, { payload: 1, delayMs: 3_600_000 });
+  await server.pass(3_600_000);
+  const before = queue.status().residentTopics;
+  const onEnd = vi.fn();
+  const calling = (async () => {
+    for (const topic of topics.slice(-1_000)) await call(queue, topic);
+  })().then(onEnd);
+  for (let turn = 0; turn < 1_000; turn++) await server.pass(1);
+  expect(queue.status().residentTopics).toBeLessThan(before + 150);
+  promoting.resolve();
+  while (onEnd.mock.calls.length === 0) await Promise.race([server.pass(10), calling]);
 });
 
 test("Q10: another tenant's enqueue passes the calls that overfill the memory", async () => {

@@ -19,7 +19,6 @@ import type { Engine } from '../engine.ts';
 import { forAll } from '../state/cache-miss.ts';
 import { prefixesOf } from '../state/prefixes.ts';
 import { damageError } from '../state/state.ts';
-import { hasBackpressure, untilRoomFor } from './backpressure.ts';
 import { type Checked, check, checkRetry, countResults, enqueueOne, hasNoRoom } from './enqueue.ts';
 import { checksumOf, Receipt, receiptName } from './receipts.ts';
 
@@ -60,11 +59,6 @@ export async function enqueueMany(
     if (item instanceof QueueError) results[index] = refusal(item);
     else items.push(item);
   }
-  if (hasBackpressure(engine))
-    await untilRoomFor(
-      engine,
-      items.map(({ topic }) => topic),
-    );
   // Declared outside the decision, which can run several times and must see the same values each time (see `enqueue`).
   const now = env.now();
   const isRetry = checkRetry(firstTriedAt, now);

@@ -37,7 +37,6 @@ import {
   stateOf,
   tierIn,
 } from '../state/transitions.ts';
-import { hasBackpressure, untilRoomFor } from './backpressure.ts';
 import { replace } from './replace.ts';
 
 export type Checked = CheckedTask | QueueError;
@@ -83,7 +82,6 @@ export async function enqueue(
   const key = checkIdempotencyKey(options.idempotencyKey);
   const { state, env } = engine;
   const copies = copyInput(inputs);
-  if (hasBackpressure(engine)) await untilRoomFor(engine, [name]);
   // The time and the uids must not change when the decision reruns. A large payload is written between two runs, under
   // a key that contains the task's uid and due time.
   const now = env.now();

@@ -32,10 +32,12 @@ const KEY_PREFIX_SETTINGS = { bytes: 1_500_000, share: 1 / 32 };
  * Memory is overfull when resident topics take more than these multiples of their budget. Eviction runs only after a
  * commit, so it stops while commits fail. If memory is overfull then, the engine refuses to load more topics.
  *
- * Background jobs are refused at `skippable`, which leaves room for calls, up to `needed`. Above `skippable`, an
- * enqueue into a non-resident topic waits, even if commits succeed (`commands/backpressure.ts`).
+ * Background jobs are refused at `skippable`, which leaves room for calls, up to `needed`. If topics with due
+ * work have filled the memory beyond `skippable`, each load waits, even if commits succeed (`backpressure.ts`).
  */
 const OVERFULL_SHARE = { skippable: 1.25, needed: 1.5 };
+/** The share of the budget from which topics with due work count as a cause. Their prefixes can take six times more. */
+const DUE_SHARE = 1 / 16;
 /** The memory of a schedule's timer and name. */
 const SCHEDULE_BYTES = 400;
 
@@ -90,6 +92,14 @@ export class MemoryBudget {
   isOverfull(maySkip = false): boolean {
     const { bytes, leavingBytes } = this.#residents;
     return bytes + leavingBytes > this.#overfullBytes(maySkip);
+  }
+
+  /**
+   * Whether topics with due work overfill the memory. Other causes must not delay loads: running calls free their topics
+   * when they end, and inherited leases need loads to be settled.
+   */
+  get isOverfullOfDueWork(): boolean {
+    return this.isOverfull(true) && this.#residents.dueBytes >= this.#limitBytes * DUE_SHARE;
   }
 
   /**

@@ -78,6 +78,11 @@ export class Residents {
     return spare.bytes + used.bytes + due.bytes + pinned.bytes + this.prefixes.bytes;
   }
 
+  /** The estimated memory of the topics that wait for a service, without their prefixes. */
+  get dueBytes(): number {
+    return this.#groups.due.bytes;
+  }
+
   get leavingBytes(): number {
     return this.#groups.leaving.bytes;
   }

@@ -1,0 +1,77 @@
+/**
+ * Backpressure on decisions that load topics, while topics overfill the memory (Q10). A topic with due work cannot be
+ * evicted. Calls can bring such topics into memory faster than the services clear them: an enqueue with a short delay
+ * creates one, and a list, a lease or a settlement loads one. So `Engine.execute` applies the backpressure to all.
+ *
+ * The tenant that has caused this would also take all room that becomes free. So the waiting calls take turns by their
+ * prefixes, and each turn admits one topic. Another tenant's small call then waits only for a few turns.
+ */
+import { QueueError } from '../core/errors.ts';
+import { FairSemaphore } from '../core/fair-semaphore.ts';
+import { pause, type Runtime } from '../core/runtime.ts';
+import type { CacheMiss } from './state/cache-miss.ts';
+import type { MemoryBudget } from './state/memory-budget.ts';
+import type { State } from './state/state.ts';
+
+/** The least time between two turns. So at most 100 topics a second enter during backpressure. */
+const TURN_MS = 10;
+const LONGEST_WAIT_MS = 5_000;
+
+interface Context {
+  readonly state: State;
+  readonly memory: MemoryBudget;
+  readonly commits: { readonly isFailing: boolean; join(): Promise<void> };
+  readonly env: Pick<Runtime, 'monotonic' | 'timer'>;
+  readonly steps: { turn(): Promise<void> };
+  readonly scheduler: { readonly waiters: { readonly isStopped: boolean } };
+}
+
+export class Backpressure {
+  readonly #engine: Context;
+  readonly #turns = new FairSemaphore(1);
+
+  constructor(engine: Context) {
+    this.#engine = engine;
+  }
+
+  /** While commits fail, a wait would free no memory. The engine then refuses loads instead. */
+  get #isOn(): boolean {
+    const { memory, commits } = this.#engine;
+    return memory.isOverfullOfDueWork && !commits.isFailing;
+  }
+
+  /** Whether a decision must call `untilRoomFor` before it loads the rows of a cache miss. */
+  holdsBack(miss: CacheMiss): boolean {
+    return this.#isOn && miss.topicRequests.length > 0;
+  }
+
+  /**
+   * Waits until the backpressure ends, or the call has had one turn for each topic that it still misses. The call must
+   * hold no pin, which would keep topics from being evicted.
+   * @throws QueueError `busy` if the memory stays overfull; the errors of a commit
+   */
+  async untilRoomFor(miss: CacheMiss): Promise<void> {
+    const { state, memory, env, steps } = this.#engine;
+    const deadline = env.monotonic() + LONGEST_WAIT_MS;
+    const topics = [...new Set(miss.topicRequests.map(({ topic }) => topic))];
+    for (let turns = 0; this.#isOn; turns++) {
+      const missing = topics.filter((name) => !state.topics.has(name));
+      // Ignores the turns at the hard limit, which the memory reaches if the services make no progress at all.
+      if (missing.length <= (memory.isOverfull() ? 0 : turns)) return;
+      await this.#turns.run(missing[0]!, () => this.#takeTurn(deadline));
+      // Resumes the waiting calls one by one. Together they would stall the server, and overfill the memory further.
+      await steps.turn();
+    }
+  }
+
+  async #takeTurn(deadline: number): Promise<void> {
+    const { commits, env, scheduler } = this.#engine;
+    if (!this.#isOn) return;
+    if (scheduler.waiters.isStopped) throw new QueueError('shutting-down');
+    if (env.monotonic() > deadline)
+      throw new QueueError('busy', 'Topics with due work fill the memory of the server; try again in a moment');
+    // Starts a commit, because eviction runs only after commits.
+    await commits.join();
+    if (this.#isOn) await pause(env, TURN_MS);
+  }
+}
