@@ -10,13 +10,21 @@ import { PREFIX_DEPTH } from './bounds.ts';
 /** Whether the items below a prefix, such as `crawl/*`, must wait. */
 type IsClosed = (prefix: string) => boolean;
 
+/** An item's place in a line. */
+export interface Place {
+  /** Removes the item, which must still be waiting. */
+  leave(): void;
+}
+
 /** A node of the tree, or an item at a leaf. Siblings form a linked list, in the order of their turns. */
-class Node<T> {
+class Node<T> implements Place {
   readonly part: string;
   readonly item: T | undefined;
   branches: Map<string, Node<T>> | null = null;
   first: Node<T> | null = null;
   #last: Node<T> | null = null;
+  #parent: Node<T> | null = null;
+  #previous: Node<T> | null = null;
   #next: Node<T> | null = null;
 
   constructor(part: string, item?: T) {
@@ -25,11 +33,28 @@ class Node<T> {
   }
 
   append(child: Node<T>): Node<T> {
+    child.#parent = this;
+    child.#previous = this.#last;
     child.#next = null;
     if (this.#last === null) this.first = child;
     else this.#last.#next = child;
     this.#last = child;
     return child;
+  }
+
+  leave(): void {
+    const parent = this.#parent;
+    if (parent === null) return;
+    parent.#unlink(this);
+    parent.branches?.delete(this.part);
+    if (parent.first === null) parent.leave();
+  }
+
+  #unlink(child: Node<T>): void {
+    if (child.#previous === null) this.first = child.#next;
+    else child.#previous.#next = child.#next;
+    if (child.#next === null) this.#last = child.#previous;
+    else child.#next.#previous = child.#previous;
   }
 
   /**
@@ -40,8 +65,7 @@ class Node<T> {
     if (this.first === null) return this.item;
     for (let left = this.branches?.size ?? 1; left > 0; left--) {
       const child: Node<T> = this.first!;
-      this.first = child.#next;
-      if (this.first === null) this.#last = null;
+      this.#unlink(child);
       const below = isClosed && `${prefix}${child.part}/`;
       const item = isClosed?.(`${below}*`) ? undefined : child.take(isClosed, below);
       if (child.first === null) this.branches?.delete(child.part);
@@ -65,7 +89,7 @@ export class FairLine<T> {
   }
 
   /** @param name the topic or prefix that the item belongs to. Empty: it belongs to no tenant */
-  add(name: string, item: T): void {
+  add(name: string, item: T): Place {
     const path = name === '' ? [NO_TENANT] : name.split('/', PREFIX_DEPTH + 1).toSpliced(-1, 0, OWN_TOPICS);
     let node = this.#root;
     for (const part of path) {
@@ -73,7 +97,7 @@ export class FairLine<T> {
       if (!node.branches.has(part)) node.branches.set(part, node.append(new Node(part)));
       node = node.branches.get(part)!;
     }
-    node.append(new Node('', item));
+    return node.append(new Node('', item));
   }
 
   /** Removes the next item. The queue must not be empty. */

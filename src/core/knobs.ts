@@ -196,8 +196,8 @@ export const KNOBS = {
   /** The page size of the timer reader while it is not behind. Most reads find only a few due timers. */
   timerPageRows: 16,
   /**
-   * The timer reader pauses while more topics than this wait for the other services. Those topics cannot be evicted, so
-   * loading more would fill the memory.
+   * The timer reader pauses while more topics than this wait for the other services. Those topics are evicted last,
+   * so loading more would fill the memory.
    */
   serviceBacklog: 1_000,
   /** The timer look-ahead starts when the timer reader lags by more than this. It also sleeps this long when idle. */

@@ -1,7 +1,7 @@
 /**
- * Backpressure on decisions that load topics, while topics overfill the memory (Q10). A topic with due work cannot be
- * evicted. Calls can bring such topics into memory faster than the services clear them: an enqueue with a short delay
- * creates one, and a list, a lease or a settlement loads one. So `Engine.execute` applies the backpressure to all.
+ * Backpressure on decisions that load topics, while topics with due work overfill the memory (Q10). Any call can bring
+ * such a topic into memory. Eviction normally sheds the surplus (`state/residents.ts`). Backpressure covers what it
+ * cannot shed: the last few thousand topics, and those on which a service has begun, perhaps on a failing partition.
  *
  * The tenant that has caused this would also take all room that becomes free. So the waiting calls take turns by their
  * prefixes, and each turn admits one topic. Another tenant's small call then waits only for a few turns.

@@ -119,6 +119,10 @@ export interface EngineOptions
 
 export interface EngineListeners extends Listeners {
   schedulesDue(names: readonly string[]): void;
+  /** See `EvictionEvents.canPostpone`. */
+  canPostpone(topic: string): boolean;
+  /** A topic is evicted although it may have due work. The services must drop it, or their queues would grow. */
+  shed(topic: string): void;
   /** These shards have due timers in the stored timer index, which the timer reader must read. */
   shardsDue(shards: readonly number[]): void;
   /** The topics below these prefixes may have outdated index entries, which the prefix walker must correct. */
@@ -217,7 +221,13 @@ export class Engine {
       { shards: store.shards, cacheBytes, topicBytes, spareTopics },
       {
         mayEvict: (topic, mayWrite) => this.indexEntries.mayEvict(topic, mayWrite),
+        canPostpone: on.canPostpone,
+        mayShed: (topic, mayWrite) => this.indexEntries.mayShed(topic, mayWrite),
         onEvicted: (topic) => derived.onEvicted(topic),
+        onShed: (topic) => {
+          this.timerReader.untrack(topic);
+          on.shed(topic.name);
+        },
       },
       this.owns,
     );

@@ -12,6 +12,7 @@ export function offlineEngine(store: Store, environment: Environment): Engine {
       ...{ tasksDue: nothing, delayedDue: nothing, waitingDue: nothing, trimsDue: nothing, schedulesDue: nothing },
       ...{ leaseEnded: nothing, settled: nothing, changed: nothing, failed: nothing, damaged: nothing },
       ...{ purgesDue: nothing, shardsDue: nothing, walksDue: nothing, emptyPrefixesDue: nothing, readFailed: nothing },
+      ...{ canPostpone: () => false, shed: nothing },
     },
   );
 }

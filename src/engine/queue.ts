@@ -96,6 +96,8 @@ export class EngineQueue extends QueueBase implements Queue {
       waitingDue: (topics) => this.#services.taskExpirer.add(topics),
       trimsDue: (topics) => this.#services.logTrimmer.add(topics),
       purgesDue: (topics) => this.#services.purgeFinisher.add(topics),
+      canPostpone: (topic) => this.#services.canPostpone(topic),
+      shed: (topic) => this.#services.withdraw(topic),
       shardsDue: (shards) => this.#services.timerReader.add(shards.map(String)),
       walksDue: (prefixes) => this.#services.prefixWalker.add(prefixes),
       emptyPrefixesDue: (prefixes) => this.#services.prefixCleaner.add(prefixes),

@@ -3,7 +3,10 @@ import { expect, onTestFinished, test, vi } from 'vitest';
 import type { Queue } from '../../src/api/queue.ts';
 import type { QueueError } from '../../src/core/errors.ts';
 import { formatLeaseToken } from '../../src/core/lease-token.ts';
-import { namesOf } from './support/parking.ts';
+import { KeyedJob } from '../../src/engine/services/keyed-job.ts';
+import { setKnobs } from '../simulation/world/knobs.ts';
+import { times } from '../support/times.ts';
+import { fill, namesOf } from './support/parking.ts';
 import { Server } from './support/server.ts';
 
 /** Starts a server with little memory, which promotes no delayed task until `promoting` resolves. */
@@ -58,6 +61,30 @@ test.each(Object.entries(LOADING_CALLS))('a %s loads no more due topics than fit
   expect(queue.status().residentTopics).toBeLessThan(before + 150);
   promoting.resolve();
   while (onEnd.mock.calls.length === 0) await Promise.race([server.pass(10), calling]);
+});
+
+test.each(['a pause', 'a restart'])('due topics that grow are shed, and get their work after %s', async (how) => {
+  setKnobs({ serviceBacklog: 5, jobSlots: 5, indexPageTopics: 20, pinnedBytes: 10_000 });
+  const { server, queue, promoting } = await startedWithStuckPromoter();
+  const withdrawals = vi.spyOn(KeyedJob.prototype, 'withdraw');
+  const topics = namesOf('t', 1_000);
+  await fill(queue, topics, 1, { delayMs: 3_600_000 });
+  await server.pass(3_600_000);
+  for (const topic of topics) {
+    await queue.topic(topic);
+    await server.pass(1);
+    await queue.enqueue(
+      topic,
+      times(10, (priority) => ({ payload: 1, priority })),
+    );
+    expect(queue.status().topicMemory).toBeLessThan(1.25);
+  }
+  const promoter = withdrawals.mock.contexts.find((job) => (job as KeyedJob).backlog > 0) as KeyedJob;
+  expect(promoter.backlog).toBeLessThanOrEqual(queue.status().residentTopics);
+  promoting.resolve();
+  if (how === 'a restart') await server.restart();
+  for (let turn = 0; turn < 100 && server.queue.status().delayed > 0; turn++) await server.pass(10);
+  expect(server.queue.status()).toMatchObject({ delayed: 0, ready: 11_000, repairs: 0 });
 });
 
 test("Q10: another tenant's enqueue passes the calls that overfill the memory", async () => {

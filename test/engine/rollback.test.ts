@@ -60,6 +60,7 @@ class AbortingEngine extends Engine {
       ...{ tasksDue: ignore, delayedDue: ignore, waitingDue: ignore, trimsDue: ignore, schedulesDue: ignore },
       ...{ leaseEnded: record, settled: record, failed: record, changed: record, damaged: record },
       ...{ purgesDue: ignore, shardsDue: ignore, walksDue: ignore, emptyPrefixesDue: ignore, readFailed: ignore },
+      ...{ canPostpone: () => false, shed: ignore },
     });
     this.events = events;
     this.#store = store;

@@ -14,6 +14,7 @@ import { KNOBS } from '../../core/knobs.ts';
 import { OTHER_LANE } from '../../storage/indexes.ts';
 import { type CheckpointRow, DELAYED_TIER, isActive } from '../../storage/tables.ts';
 import { nextTick } from '../scheduling/scheduler.ts';
+import type { Verdict } from '../state/residents.ts';
 import type { Log, Topic } from '../state/topic.ts';
 import { HELD } from '../state/transitions.ts';
 import { areMarksAhead, formatMarks } from '../state/trim-marks.ts';
@@ -99,7 +100,7 @@ export class IndexEntries {
   }
 
   /** See `EvictionEvents.mayEvict`. */
-  mayEvict(topic: Topic, mayWrite: boolean): 'yes' | 'soon' | 'no' {
+  mayEvict(topic: Topic, mayWrite: boolean): Verdict {
     if (topic.damage !== null) return topic.isIdle ? 'yes' : 'no';
     const { env, timerReader } = this.#engine;
     const now = env.now();
@@ -113,7 +114,24 @@ export class IndexEntries {
       isExact &&= isTimerGood && lane === laneOf(log, topic.settings.ordered);
     }
     if (isExact && !timerReader.hasFired(topic)) return 'yes';
-    if (!mayWrite) return 'no';
+    return this.#correctIf(mayWrite, topic);
+  }
+
+  /** See `EvictionEvents.mayShed`. The topic needs a stored timer that the timer reader has yet to reach. */
+  mayShed(topic: Topic, mayWrite: boolean): Verdict {
+    if (topic.damage !== null || topic.row?.purging === 1) return 'no';
+    const { env, timerReader } = this.#engine;
+    const now = env.now();
+    const isSound = (log: Log): boolean =>
+      (log.timerAt ?? NEVER) <= nextTick(Math.max(now, this.#dueAt(log, now, true)) + 1) &&
+      log.lane === laneOf(log, topic.settings.ordered);
+    if (topic.logs.every(isSound) && !timerReader.hasReached(topic)) return 'yes';
+    // A correction moves a due timer to the next tick. That is useless if the reader has reached that tick too.
+    return this.#correctIf(mayWrite && !timerReader.hasReached(topic, nextTick(now)), topic);
+  }
+
+  #correctIf(isAllowed: boolean, topic: Topic): Verdict {
+    if (!isAllowed) return 'no';
     this.correct(topic);
     return 'soon';
   }

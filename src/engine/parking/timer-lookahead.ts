@@ -102,7 +102,7 @@ export class TimerLookahead {
 
   /**
    * Loads the next topics of `#sample`, within a quota of `KNOBS.lookaheadTopics` that tenants share. A loaded topic
-   * counts against the quota while a service has work for it. Such topics cannot be evicted, so without the quota they
+   * counts against the quota while a service has work for it. Such topics are evicted last, so without the quota they
    * could fill the memory.
    * @returns whether it has loaded any
    */

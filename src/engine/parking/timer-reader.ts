@@ -3,7 +3,8 @@
  * the services do the work. So the reader need not know why a timer was set.
  *
  * It reads the timer index of each shard in order of time. A timer has *fired* once the reader has started a read that
- * covers its time. Its topic then stays resident until a commit has replaced or removed that timer.
+ * covers its time. Its topic then stays resident until a commit has replaced or removed that timer. The
+ * exception is a shed topic (`state/residents.ts`), whose timer lies beyond the pages that the reader has read.
  *
  * The reader stores its position as `timersFrom`, but never beyond a fired timer that is still in the index. So after a
  * crash, the next owner reads that timer again.
@@ -13,7 +14,7 @@
  * topics of other tenants.
  */
 import { KNOBS } from '../../core/knobs.ts';
-import type { TimerEntry } from '../../storage/indexes.ts';
+import { compareTimers, type TimerEntry } from '../../storage/indexes.ts';
 import { type SystemTimer, TimerQueue } from '../scheduling/timer-queue.ts';
 import type { Topic } from '../state/topic.ts';
 import { TopicsLoadingError, type TopicsUnavailableError } from '../unavailable-topics.ts';
@@ -43,6 +44,8 @@ interface ShardTimers {
   readonly enteredAt: number;
   /** The first timer that was not read yet. */
   position: TimerEntry;
+  /** Like `position`, but it includes the page of a running step. */
+  reached: TimerEntry;
   /** The time of the first timer whose topic could not be loaded. Infinity: there is none. */
   skippedAt: number;
   /** When the reader returns to `skippedAt`, in monotonic time. */
@@ -101,9 +104,11 @@ export class TimerReader {
   enter(shard: number, from: number | null): void {
     const enteredAt = this.#engine.env.now();
     const isFarBehind = from !== null && from + KNOBS.timerPositionMs < enteredAt;
+    const position = { timerAt: from ?? enteredAt, topic: '' };
     const timers = {
       enteredAt,
-      position: { timerAt: from ?? enteredAt, topic: '' },
+      position,
+      reached: position,
       skippedAt: NEVER,
       returnAt: 0,
       loading: new Set<TimerEntry>(),
@@ -169,6 +174,17 @@ export class TimerReader {
     return this.#timersOf(topic.shard)?.fired.has(topic) ?? false;
   }
 
+  /** Whether the reader may have read a timer of a topic. If not, it will load the topic at that timer. */
+  hasReached(topic: Topic, timerAt = timerOf(topic)): boolean {
+    const timers = this.#timersOf(topic.shard);
+    return timers === undefined || compareTimers({ timerAt, topic: topic.name }, timers.reached) < 0;
+  }
+
+  /** Forgets the fired timer of a topic that is shed. */
+  untrack(topic: Topic): void {
+    this.#shards.get(topic.shard)?.fired.delete(topic);
+  }
+
   /**
    * Records whether a topic's stored timer has fired, and schedules the next step. Call it whenever that timer may
    * have changed.
@@ -195,10 +211,15 @@ export class TimerReader {
     }
     const { position } = timers;
     const now = env.now();
+    const afterNow = { timerAt: now + 1, topic: '' };
     timers.firedUpTo = now;
+    timers.reached = afterNow;
     const limit = timers.isBehind ? maxTimers : Math.min(KNOBS.timerPageRows, maxTimers);
     const { entries, next } = await store.readTimers(shard, position, limit);
     const due = entries.filter(({ timerAt }) => timerAt <= now);
+    const unread = entries[due.length] ?? next;
+    const reached = unread !== null && unread.timerAt <= now ? unread : afterNow;
+    timers.reached = reached;
     const absent = new Set<string>();
     for (const { topic: name } of due) {
       const topic = state.topics.get(name);
@@ -216,9 +237,8 @@ export class TimerReader {
     if (absent.size > 0) await withAvailableTopics(this.#engine, [...absent], () => {}, skip);
     // Discards the page if the shard has moved meanwhile, or the clock was set back.
     if (this.#timersOf(shard) !== timers || timers.position !== position) return this.#shards.has(shard);
-    const unread = entries[due.length] ?? next;
-    timers.isBehind = unread !== null && unread.timerAt <= now;
-    timers.position = timers.isBehind ? unread! : { timerAt: now + 1, topic: '' };
+    timers.isBehind = reached !== afterNow;
+    timers.position = reached;
     timers.hasProgress ||= due.length > 0 || timers.fired.size > 0;
     if (unread !== null && !timers.isBehind) this.#steps.set(shard, unread.timerAt);
     if (timers.skippedAt !== NEVER) this.#steps.set(shard, env.now() + Math.ceil(timers.returnAt - env.monotonic()));

@@ -34,6 +34,11 @@ import { expireTasks } from './task-expirer.ts';
 const ISOLATED_SHARE = 1 / 2;
 const ISOLATED_ERRORS: readonly string[] = ['store-unavailable', 'not-owner'];
 const BACKLOG_PAUSE_MS = 10;
+/**
+ * Topics are shed only above this multiple of `KNOBS.serviceBacklog`. The timer reader is paused then, so it cannot load
+ * and lose the same topics in a loop.
+ */
+const KEPT_BACKLOGS = 3;
 
 export type Services = ReturnType<typeof createServices>;
 
@@ -79,6 +84,12 @@ export function createServices(context: ServiceContext) {
     loader.budget.slowLoads.hasWaiters;
   const isBusy = (topic: string): boolean =>
     loader.slowLoads.isRunning(topic) || Object.values(ofTopics).some((job) => job.has(topic));
+  const canPostpone = (topic: string): boolean =>
+    sumOf('backlog') > KEPT_BACKLOGS * KNOBS.serviceBacklog &&
+    !Object.values(ofTopics).some((job) => job.hasBegun(topic));
+  const withdraw = (topic: string): void => {
+    for (const job of Object.values(ofTopics)) job.withdraw(topic);
+  };
   const lookahead = new TimerLookahead(engine, isBusy);
   const stepOrPause = async () => (await run(() => lookahead.step())) || context.sleep(KNOBS.lookaheadMs);
   const timerLookahead = new KeyedJob(
@@ -134,5 +145,5 @@ export function createServices(context: ServiceContext) {
     spaceReclaimer: file === null ? null : every(60_000, 'free the space of deleted tasks', () => file.reclaim()),
   };
   const all: readonly Service[] = [...Object.values(jobs), ...Object.values(periodic)].filter((one) => one !== null);
-  return { ...jobs, rescuer, all };
+  return { ...jobs, rescuer, all, canPostpone, withdraw };
 }

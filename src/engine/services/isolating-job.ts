@@ -49,6 +49,16 @@ export class IsolatingJob implements Service {
     return this.#healthy.has(key) || this.#isolated.has(key);
   }
 
+  /** Whether a key is running, in its back-off, or isolated. */
+  hasBegun(key: string): boolean {
+    return this.#healthy.hasBegun(key) || this.#isolated.has(key);
+  }
+
+  /** Removes a healthy key that waits for a slot. */
+  withdraw(key: string): void {
+    this.#healthy.withdraw(key);
+  }
+
   add(keys: readonly string[]): void {
     this.#healthy.add(keys);
   }

@@ -9,7 +9,7 @@
 import type { Environment } from '../../api/environment.ts';
 import type { QueueLogger } from '../../api/logger.ts';
 import { backoffMs } from '../../core/backoff.ts';
-import { FairLine } from '../../core/fair-line.ts';
+import { FairLine, type Place } from '../../core/fair-line.ts';
 import { countOf } from '../../core/json.ts';
 import { isOverdue } from '../scanner-messages.ts';
 import { type SystemTimer, TimerQueue } from '../scheduling/timer-queue.ts';
@@ -48,7 +48,7 @@ export class KeyedJob implements Service, SystemTimer {
   readonly #job: Job;
   readonly #env: JobEnvironment;
   readonly #warn: QueueLogger['warn'];
-  readonly #waiting = new Set<string>();
+  readonly #waiting = new Map<string, Place>();
   /** The keys of `#waiting`, in the order in which they will start. */
   readonly #line = new FairLine<string>();
   /** Running keys. A key maps to true if it was added again while it ran. */
@@ -107,17 +107,25 @@ export class KeyedJob implements Service, SystemTimer {
 
   /** Whether a key is queued, running, or in its back-off. */
   has(key: string): boolean {
-    return this.#waiting.has(key) || this.#running.has(key) || this.#retries.has(key);
+    return this.#waiting.has(key) || this.hasBegun(key);
+  }
+
+  /** Whether a key is running, or in its back-off. */
+  hasBegun(key: string): boolean {
+    return this.#running.has(key) || this.#retries.has(key);
+  }
+
+  /** Removes a key that waits for a slot. Does nothing for other keys. */
+  withdraw(key: string): void {
+    this.#waiting.get(key)?.leave();
+    this.#waiting.delete(key);
   }
 
   readonly add = (keys: readonly string[]): void => {
     if (this.#state === 'stopped') return;
     for (const key of keys) {
       if (this.#running.has(key)) this.#running.set(key, true);
-      else if (!this.has(key)) {
-        this.#waiting.add(key);
-        this.#line.add(key, key);
-      }
+      else if (!this.has(key)) this.#waiting.set(key, this.#line.add(key, key));
     }
     this.#schedule();
   };

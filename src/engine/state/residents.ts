@@ -11,6 +11,9 @@
  * | due     | those that an eviction has found to have due work  | as `used` ones, after their next change     |
  * | leaving | those whose index entries the next commit corrects | after that commit                           |
  * | pinned  | those with leases, and active quarantined ones     | never                                       |
+ *
+ * Calls can load due topics, and grow them, faster than the services clear them. So if the group `due` is all that is
+ * left to evict, its oldest topics are *shed*: evicted with their due work, until the timer reader loads them again.
  */
 
 import { KNOBS } from '../../core/knobs.ts';
@@ -33,15 +36,23 @@ export interface ResidentLimits {
   readonly spareTopics: number;
 }
 
+/** Whether a topic can be evicted now. `soon`: the next commit corrects its index entries, and it can go after that. */
+export type Verdict = 'yes' | 'soon' | 'no';
+
 export interface EvictionEvents {
   /**
    * Whether a topic can be evicted. Its index entries must be correct first, so that the server finds its work again.
    * @param mayWrite whether the method may start a commit to correct the entries
-   * @returns `soon`: the next commit corrects the entries, and the topic can go after it. `no`: the topic has work that
-   * is due now or soon, or its entries are stale and `mayWrite` is false
+   * @returns `no` if the topic has work that is due now or soon, or its entries are stale and `mayWrite` is false
    */
-  mayEvict(topic: Topic, mayWrite: boolean): 'yes' | 'soon' | 'no';
+  mayEvict(topic: Topic, mayWrite: boolean): Verdict;
+  /** Whether the services can postpone their work on a topic. Only then can the topic be shed. */
+  canPostpone(topic: string): boolean;
+  /** Like `mayEvict`, but due work is no obstacle. */
+  mayShed(topic: Topic, mayWrite: boolean): Verdict;
   onEvicted(topic: Topic): void;
+  /** Runs before `onEvicted` for a topic that is shed. */
+  onShed(topic: Topic): void;
 }
 
 export class Residents {
@@ -140,8 +151,8 @@ export class Residents {
     this.#evictFrom(spare, upTo, mayWrite, (kept) => kept < maxKept && this.isOverBudget && hasSurplus());
     for (const group of [used, spare])
       this.#evictFrom(group, upTo, mayWrite, (kept) => kept < maxKept && this.bytes > topicBytes);
-    // Rechecks only a few topics of the group `due`, because checking all after each commit would be slow. Most of them
-    // leave that group anyway when a service does their due work.
+    // Stops after a few topics of the group `due` that must stay, because checking all after each commit would be slow.
+    // Most of them leave that group anyway when a service does their due work.
     this.#evictFrom(due, upTo, mayWrite, (kept) => kept < KNOBS.stepRows && this.bytes > topicBytes);
     this.cache.evict();
   }
@@ -153,7 +164,9 @@ export class Residents {
   #evictFrom({ order }: Group, upTo: number, mayWrite: boolean, isNeeded: (kept: number) => boolean): void {
     let kept = 0;
     for (let topic = order.oldest; topic !== null && topic.lastCommit <= upTo && isNeeded(kept); topic = order.oldest) {
-      const answer = topic.isHandedOver ? 'yes' : this.#on.mayEvict(topic, mayWrite);
+      const sheds = this.#sheds(topic);
+      const answer = topic.isHandedOver ? 'yes' : this.#on[sheds ? 'mayShed' : 'mayEvict'](topic, mayWrite);
+      if (answer === 'yes' && sheds) this.#on.onShed(topic);
       if (answer === 'yes') this.#evict(topic);
       else {
         kept++;
@@ -161,6 +174,12 @@ export class Residents {
         this.#move(topic, answer === 'soon' ? 'leaving' : mayWrite ? 'due' : 'used');
       }
     }
+  }
+
+  /** Whether to shed a topic that an eviction has reached. */
+  #sheds(topic: Topic): boolean {
+    if (topic.group !== 'due' && topic.group !== 'leaving') return false;
+    return this.bytes + this.leavingBytes > this.limits.topicBytes && this.#on.canPostpone(topic.name);
   }
 
   /**

@@ -33,6 +33,12 @@ export const PARKING_MUTANTS: readonly Mutant[] = [
     BY_TEST,
   ),
   one(
+    'shed-behind-reader',
+    'a due topic is shed although the timer reader has passed its timer',
+    'topic.logs.every(isSound) && !timerReader.hasReached(topic)',
+    'topic.logs.every(isSound)',
+  ),
+  one(
     'prefix-not-walked',
     'a shorter retention of a prefix does not reach the timers of its parked topics',
     'own.ordered !== before.ordered || own.retentionMs !== before.retentionMs',
