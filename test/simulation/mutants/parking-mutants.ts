@@ -37,6 +37,7 @@ export const PARKING_MUTANTS: readonly Mutant[] = [
     'a due topic is shed although the timer reader has passed its timer',
     'topic.logs.every(isSound) && !timerReader.hasReached(topic)',
     'topic.logs.every(isSound)',
+    { test: 'test/engine/backpressure.test.ts' },
   ),
   one(
     'prefix-not-walked',
