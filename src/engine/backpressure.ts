@@ -40,9 +40,12 @@ export class Backpressure {
     return memory.isOverfullOfDueWork && !commits.isFailing;
   }
 
-  /** Whether a decision must call `untilRoomFor` before it loads the rows of a cache miss. */
+  /**
+   * Whether a decision must call `untilRoomFor` before it loads the rows of a cache miss. Background loads (`maySkip`)
+   * never wait, because they bring the timers and ready tasks of other tenants.
+   */
   holdsBack(miss: CacheMiss): boolean {
-    return this.#isOn && miss.topicRequests.length > 0;
+    return this.#isOn && miss.topicRequests.some(({ maySkip }) => !maySkip);
   }
 
   /**

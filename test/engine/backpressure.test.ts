@@ -9,12 +9,15 @@ import { times } from '../support/times.ts';
 import { fill, namesOf } from './support/parking.ts';
 import { Server } from './support/server.ts';
 
-/** Starts a server with little memory, which promotes no delayed task until `promoting` resolves. */
-async function startedWithStuckPromoter() {
-  // Time passes during each call, so a task with a delay of 1 ms is due before its topic can be evicted.
-  let lead = 0;
+/**
+ * Starts a server with little memory, which promotes no delayed task until `promoting` resolves.
+ * @param msPerRead how far each read of the clock moves it. With 1, a task with a delay of 1 ms is due before its topic
+ * can be evicted
+ */
+async function startedWithStuckPromoter(msPerRead = 1) {
+  let reads = 0;
   const server: Server = new Server();
-  const queue = await server.start({ topicBytes: 256 * 1024, now: () => server.clock.now + lead++ });
+  const queue = await server.start({ topicBytes: 256 * 1024, now: () => server.clock.now + msPerRead * reads++ });
   const [readRange, promoting] = [server.store.readRange.bind(server.store), Promise.withResolvers<void>()];
   server.store.readRange = async (table, ...rest) => {
     if (table === 'delayed') await promoting.promise;
@@ -51,6 +54,9 @@ test.each(Object.entries(LOADING_CALLS))('a %s loads no more due topics than fit
   const { server, queue, promoting } = await startedWithStuckPromoter();
   const topics = namesOf('t', 2_000);
   for (const topic of topics) await queue.enqueue(topic, { payload: 1, delayMs: 3_600_000 });
+  // Holds the timer reader back, so that only the calls load topics.
+  const readTimers = server.store.readTimers.bind(server.store);
+  server.store.readTimers = (...args) => promoting.promise.then(() => readTimers(...args));
   await server.pass(3_600_000);
   const before = queue.status().residentTopics;
   const onEnd = vi.fn();
@@ -65,7 +71,7 @@ test.each(Object.entries(LOADING_CALLS))('a %s loads no more due topics than fit
 
 test.each(['a pause', 'a restart'])('due topics that grow are shed, and get their work after %s', async (how) => {
   setKnobs({ serviceBacklog: 5, jobSlots: 5, indexPageTopics: 20, pinnedBytes: 10_000 });
-  const { server, queue, promoting } = await startedWithStuckPromoter();
+  const { server, queue, promoting } = await startedWithStuckPromoter(0);
   const withdrawals = vi.spyOn(KeyedJob.prototype, 'withdraw');
   const topics = namesOf('t', 1_000);
   await fill(queue, topics, 1, { delayMs: 3_600_000 });

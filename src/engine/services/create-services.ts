@@ -35,8 +35,8 @@ const ISOLATED_SHARE = 1 / 2;
 const ISOLATED_ERRORS: readonly string[] = ['store-unavailable', 'not-owner'];
 const BACKLOG_PAUSE_MS = 10;
 /**
- * Topics are shed only above this multiple of `KNOBS.serviceBacklog`. The timer reader is paused then, so it cannot load
- * and lose the same topics in a loop.
+ * Topics are shed only above this multiple of `KNOBS.serviceBacklog`, or if fewer take much memory. The timer reader is
+ * paused in both cases, so it cannot load and lose the same topics in a loop.
  */
 const KEPT_BACKLOGS = 3;
 
@@ -79,13 +79,13 @@ export function createServices(context: ServiceContext) {
   const maxIsolated = Math.max(KNOBS.serviceBacklog, ISOLATED_SHARE * topicsInMemory);
   /** Whether the timer reader must pause, because too many topics that it has loaded still wait for services (Q10). */
   const isBacklogged = (): boolean =>
-    sumOf('backlog') > (memory.isOverfull(true) ? 0 : KNOBS.serviceBacklog) ||
+    sumOf('backlog') > (memory.isOverfull(true) || memory.isTightOnDueWork ? 0 : KNOBS.serviceBacklog) ||
     sumOf('isolatedBacklog') > maxIsolated ||
     loader.budget.slowLoads.hasWaiters;
   const isBusy = (topic: string): boolean =>
     loader.slowLoads.isRunning(topic) || Object.values(ofTopics).some((job) => job.has(topic));
   const canPostpone = (topic: string): boolean =>
-    sumOf('backlog') > KEPT_BACKLOGS * KNOBS.serviceBacklog &&
+    sumOf('backlog') > (memory.isTightOnDueWork ? 0 : KEPT_BACKLOGS * KNOBS.serviceBacklog) &&
     !Object.values(ofTopics).some((job) => job.hasBegun(topic));
   const withdraw = (topic: string): void => {
     for (const job of Object.values(ofTopics)) job.withdraw(topic);

@@ -88,6 +88,11 @@ export class MemoryBudget {
     return this.#residents.pinnedBytes >= this.#limitBytes / 2;
   }
 
+  /** Whether topics with due work take at least half of the budget. A few suffice, if they have many open tasks. */
+  get isTightOnDueWork(): boolean {
+    return this.#residents.dueBytes >= this.#limitBytes / 2;
+  }
+
   /** Whether resident topics exceed their budget so far that a load should wait for an eviction. */
   isOverfull(maySkip = false): boolean {
     const { bytes, leavingBytes } = this.#residents;

@@ -121,12 +121,13 @@ export class Residents {
     const outdated = this.topics.handedOver(topic.name);
     if (outdated !== undefined) this.#evict(outdated);
     this.topics.set(topic.name, topic);
-    this.cache.addedBytes += topic.estimatedBytes + topic.prefix.chainBytes;
   }
 
   /** Updates the size and the group of a topic that was loaded or changed. */
   update(topic: Topic): void {
     const { isIdle } = topic;
+    // Counts a new topic here instead of in `add`, because it has its open tasks only now.
+    if (topic.group === null) this.cache.addedBytes += topic.estimatedBytes + topic.prefix.chainBytes;
     topic.lastCommit = this.cache.commits + 1;
     if (!isIdle && (topic.hasLeases || topic.damage !== null)) this.#move(topic, 'pinned');
     else if (topic.group === 'leaving') this.#move(topic, 'leaving');
