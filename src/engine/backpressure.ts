@@ -1,7 +1,7 @@
 /**
  * Backpressure on decisions that load topics, while topics with due work overfill the memory (Q10). Any call can bring
  * such a topic into memory. Eviction normally sheds the surplus (`state/residents.ts`). Backpressure covers what it
- * cannot shed: the last few thousand topics, and those on which a service has begun, perhaps on a failing partition.
+ * cannot shed, such as the topics on which a service has begun, perhaps on a failing partition.
  *
  * The tenant that has caused this would also take all room that becomes free. So the waiting calls take turns by their
  * prefixes, and each turn admits one topic. Another tenant's small call then waits only for a few turns.

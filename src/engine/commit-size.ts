@@ -20,7 +20,7 @@ const ROW_BYTES = 300;
 const COUNTS_BYTES = 150;
 /** Rewritten large rows fill a local commit at this fraction of a step's limit, so that each step is sent at once. */
 const FULL_COMMIT_OF_STEP = 1 / 2;
-/** This many new tasks in different topics fill a local commit. In a large file, they change about 3 MB of pages. */
+/** This many new tasks in different topics fill a local commit. It is then sent at once. */
 const SCATTERED_TASKS = 150;
 const TEXTS = ['metadata', 'history', 'reason', 'messageId', 'worker', 'settings', 'value'] as const;
 /** The key columns. A commit includes them for each row, even if they have not changed. */

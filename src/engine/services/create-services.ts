@@ -36,7 +36,7 @@ const ISOLATED_ERRORS: readonly string[] = ['store-unavailable', 'not-owner'];
 const BACKLOG_PAUSE_MS = 10;
 /**
  * Topics are shed only above this multiple of `KNOBS.serviceBacklog`, or if fewer take much memory. The timer reader is
- * paused in both cases, so it cannot load and lose the same topics in a loop.
+ * paused in both cases, so the services get to work before it loads the shed topics again.
  */
 const KEPT_BACKLOGS = 3;
 

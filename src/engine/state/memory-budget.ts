@@ -32,8 +32,8 @@ const KEY_PREFIX_SETTINGS = { bytes: 1_500_000, share: 1 / 32 };
  * Memory is overfull when resident topics take more than these multiples of their budget. Eviction runs only after a
  * commit, so it stops while commits fail. If memory is overfull then, the engine refuses to load more topics.
  *
- * Background jobs are refused at `skippable`, which leaves room for calls, up to `needed`. If topics with due
- * work have filled the memory beyond `skippable`, each load waits, even if commits succeed (`backpressure.ts`).
+ * Background jobs are refused at `skippable`, which leaves room for calls, up to `needed`. If topics with due work have
+ * filled the memory beyond `skippable`, the loads of calls wait, even if commits succeed (`backpressure.ts`).
  */
 const OVERFULL_SHARE = { skippable: 1.25, needed: 1.5 };
 /** The share of the budget from which topics with due work count as a cause. Their prefixes can take six times more. */
@@ -100,8 +100,8 @@ export class MemoryBudget {
   }
 
   /**
-   * Whether topics with due work overfill the memory. Other causes must not delay loads: running calls free their topics
-   * when they end, and inherited leases need loads to be settled.
+   * Whether topics with due work overfill the memory. Other causes must not delay loads: running calls free their
+   * topics when they end, and inherited leases need loads to be settled.
    */
   get isOverfullOfDueWork(): boolean {
     return this.isOverfull(true) && this.#residents.dueBytes >= this.#limitBytes * DUE_SHARE;
