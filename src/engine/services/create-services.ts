@@ -73,8 +73,8 @@ export function createServices(context: ServiceContext) {
     logTrimmer: perTopic('delete settled tasks', KNOBS.jobSlots, trimLogs),
     purgeFinisher: perTopic('finish a purge', KNOBS.jobSlots, finishPurge),
   };
-  const sumOf = (count: 'backlog' | 'isolatedBacklog') =>
-    Object.values(ofTopics).reduce((sum, job) => sum + job[count], 0);
+  const topicJobs = Object.values(ofTopics);
+  const sumOf = (count: 'backlog' | 'isolatedBacklog') => topicJobs.reduce((sum, job) => sum + job[count], 0);
   const topicsInMemory = engine.state.residents.limits.topicBytes / TYPICAL_TOPIC_BYTES;
   const maxIsolated = Math.max(KNOBS.serviceBacklog, ISOLATED_SHARE * topicsInMemory);
   /** Whether the timer reader must pause, because too many topics that it has loaded still wait for services (Q10). */
@@ -83,12 +83,12 @@ export function createServices(context: ServiceContext) {
     sumOf('isolatedBacklog') > maxIsolated ||
     loader.budget.slowLoads.hasWaiters;
   const isBusy = (topic: string): boolean =>
-    loader.slowLoads.isRunning(topic) || Object.values(ofTopics).some((job) => job.has(topic));
+    loader.slowLoads.isRunning(topic) || topicJobs.some((job) => job.has(topic));
   const canPostpone = (topic: string): boolean =>
     sumOf('backlog') > (memory.isTightOnDueWork ? 0 : KEPT_BACKLOGS * KNOBS.serviceBacklog) &&
-    !Object.values(ofTopics).some((job) => job.hasBegun(topic));
+    !topicJobs.some((job) => job.hasBegun(topic));
   const withdraw = (topic: string): void => {
-    for (const job of Object.values(ofTopics)) job.withdraw(topic);
+    for (const job of topicJobs) job.withdraw(topic);
   };
   const lookahead = new TimerLookahead(engine, isBusy);
   const stepOrPause = async () => (await run(() => lookahead.step())) || context.sleep(KNOBS.lookaheadMs);
