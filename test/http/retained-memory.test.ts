@@ -1,6 +1,7 @@
 /** The server keeps no more of a request than its budgets count (Q10). */
 import { randomBytes } from 'node:crypto';
 import type { ServerResponse } from 'node:http';
+import { setImmediate as nextTurn } from 'node:timers/promises';
 import { setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
 import { gzipSync } from 'node:zlib';
@@ -22,6 +23,8 @@ async function growthBy(count: number, call: (index: number) => Promise<unknown>
   collect();
   const before = process.memoryUsage().heapUsed;
   await Promise.all(times(count, (index) => call(index)));
+  // An object behind a WeakRef or a pending callback stays until the turn of the event loop ends.
+  await nextTurn();
   collect();
   return process.memoryUsage().heapUsed - before;
 }
