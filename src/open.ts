@@ -70,10 +70,10 @@ export interface OpenOptions {
   readonly environment?: Environment;
 }
 
-/** A burst of new topics has killed servers with a heap of 96 MiB, but not those with this one. */
-const LEAST_CASSANDRA_HEAP_BYTES = 256 * 1024 * 1024;
+/** Bursts of new topics or large leases have killed servers with a heap of 96 MiB, but none with this one. */
+const LEAST_HEAP_BYTES = 256 * 1024 * 1024;
 const SMALL_HEAP =
-  'found too small a heap for a queue on Cassandra; it may run out of memory under load. Set NODE_OPTIONS=--max-old-space-size=256 or more';
+  'found too small a heap for a queue; it may run out of memory under load. Set NODE_OPTIONS=--max-old-space-size=256 or more';
 
 const OPEN_FIELDS: ReadonlySet<string> = new Set<keyof OpenOptions>([
   'store',
@@ -159,6 +159,7 @@ export async function openLocalQueue(options: OpenOptions): Promise<EngineQueue 
   const [least, most] = [MAX_PAYLOAD_BYTES.min, MAX_PAYLOAD_BYTES.max];
   const maxPayloadBytes = optionalInteger(options.maxPayloadBytes, 'maxPayloadBytes', least, most);
   const heapBytes = heapSize();
+  if (heapBytes < LEAST_HEAP_BYTES) log.warn({ heapBytes }, SMALL_HEAP);
   const memory = memoryLimitsOf(heapBytes);
   const context = {
     ...environment,
@@ -172,7 +173,6 @@ export async function openLocalQueue(options: OpenOptions): Promise<EngineQueue 
     if (maxBytes !== null) {
       throw invalid('maxStoreBytes', maxBytes, 'supported by this store: only SQLite stores have a limit', 'none');
     }
-    if (heapBytes < LEAST_CASSANDRA_HEAP_BYTES) log.warn({ heapBytes }, SMALL_HEAP);
     const [{ openKeyspace }, { ClusterQueue }, { HttpTransport }] = await Promise.all([
       cassandraDriver(),
       import('./cluster/queue.ts'),
