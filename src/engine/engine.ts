@@ -256,7 +256,6 @@ export class Engine {
         if (!this.scheduler.waiters.isStopped) this.feeder.retry([topic]);
       },
       timer: env.timer,
-      yieldToEventLoop: () => env.yieldToEventLoop?.() ?? null,
     });
     this.commits = new GroupCommit(timed, state, env, {
       beforeSend: () => this.#beforeSend(),

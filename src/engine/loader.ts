@@ -6,7 +6,7 @@
  */
 
 import { pMapIterable } from 'p-map';
-import { type Environment, pause } from '../api/environment.ts';
+import { pause } from '../api/environment.ts';
 import { QueueError } from '../core/errors.ts';
 import { KNOBS } from '../core/knobs.ts';
 import { TransferWindow } from '../core/transfer-window.ts';
@@ -85,7 +85,7 @@ export interface LoadedOpenTasks {
   readonly hasSkippedTask: boolean;
 }
 
-interface LoaderContext extends Pick<Environment, 'yieldToEventLoop'>, SlowLoadContext {
+interface LoaderContext extends SlowLoadContext {
   readonly store: Store;
   readonly state: State;
   readonly steps: StepScheduler;
@@ -463,16 +463,22 @@ export class Loader {
 
   /** Reads the rows of prefixes. A remote store needs a request for each, so it is read in steps (Q10). */
   async #readInSteps(keys: readonly KeyOf<'prefixCount'>[]): Promise<readonly (PrefixCountRow | null)[]> {
-    const { store, steps } = this.#context;
+    const { store } = this.#context;
     const size = store.shards > 1 ? KNOBS.prefixesPerStep : keys.length;
     const rows: (PrefixCountRow | null)[] = [];
     while (rows.length < keys.length) {
-      // The leading slash gives this load its own queue in the step scheduler, apart from its tenant's other steps.
-      // The load must finish quickly, because it blocks eviction while it runs.
-      if (rows.length > 0) await steps.turn(`/${keys[rows.length]!.prefix.split('/', 1)[0]}`);
+      if (rows.length > 0) await this.#turn(keys[rows.length]!.prefix);
       rows.push(...(await store.read('prefixCount', keys.slice(rows.length, rows.length + size))));
     }
     return rows;
+  }
+
+  /**
+   * Waits for the next step of a load. The leading slash gives loads their own queue in the step scheduler, apart from
+   * their tenant's other steps. A load must finish quickly, because it may block eviction while it runs.
+   */
+  #turn(topicOrPrefix: string): Promise<void> {
+    return this.#context.steps.turn(`/${topicOrPrefix}`);
   }
 
   async #readOpen({ checkpoints }: StoredTopic): Promise<OpenTasksByTier> {
@@ -493,13 +499,12 @@ export class Loader {
     return { open, leased, hasSkippedTask };
   }
 
-  /** Visits each row that may be an open task. It yields between pages, as many logs may be loading at once (Q10). */
+  /** Visits each row that may be an open task. Each page is a step, as many logs may be loading at once (Q10). */
   async #visitRows(log: CheckpointRow, visit: (row: TaskRow) => void): Promise<void> {
-    const rest = log.scanCursor - log.completionCursor > KNOBS.fewOpenTasks ? this.#context.yieldToEventLoop : null;
+    const isLongWork = log.scanCursor - log.completionCursor > KNOBS.fewOpenTasks;
     for (const page of openPagesOf(log)) {
       for (let id = page.from; id < page.to;) {
-        // Add no `await` between this loop and the read. It would let many loads read SQLite in one event loop turn.
-        for (let turn = rest?.(); turn; turn = rest?.()) await turn;
+        if (isLongWork) await this.#turn(log.topic);
         const { rows, to } = await this.readTasks(log, id, page.to - id, this.budget.topics);
         rows.forEach(visit);
         id = to;

@@ -1,6 +1,6 @@
-import { setImmediate } from 'node:timers/promises';
-import { expect } from 'vitest';
+import { expect, vi } from 'vitest';
 import { KNOBS } from '../../src/core/knobs.ts';
+import { StepScheduler } from '../../src/engine/scheduling/step-scheduler.ts';
 import { openRangesOf } from '../../src/engine/state/open-tasks.ts';
 import { setKnobs } from '../simulation/world/knobs.ts';
 import { leasesOf, nackAll } from '../support/queue.ts';
@@ -29,20 +29,9 @@ test('retries in memory are bounded, and their load lets other calls run (Q10)',
   const { priorities } = await queue.cursors('t');
   expect(priorities.reduce((sum, { lag }) => sum + lag, 0)).toBe(KNOBS.retriesInPlace);
   await queue.stop();
-  let isBusy = false;
-  let turns = 0;
-  const turn = async (): Promise<void> => {
-    await setImmediate();
-    isBusy = false;
-    turns++;
-  };
-  const yieldToEventLoop = (): Promise<void> | null => {
-    if (isBusy) return turn();
-    isBusy = true;
-    return null;
-  };
-  await server.start({ yieldToEventLoop });
-  expect(turns).toBeGreaterThanOrEqual(KNOBS.retriesInPlace / KNOBS.readAheadTasks - 1);
+  const turn = vi.spyOn(StepScheduler.prototype, 'turn');
+  await server.start();
+  expect(turn.mock.calls.length).toBeGreaterThanOrEqual(KNOBS.retriesInPlace / KNOBS.readAheadTasks - 1);
   await server.queue.stop();
 });
 

@@ -4,7 +4,8 @@ import { expect, vi } from 'vitest';
 import { pause } from '../../src/core/runtime.ts';
 import type { EngineOptions } from '../../src/engine/engine.ts';
 import { openRangesOf } from '../../src/engine/state/open-tasks.ts';
-import { RowCache } from '../../src/engine/state/row-cache.ts';
+import { type Pin, RowCache } from '../../src/engine/state/row-cache.ts';
+import { OPEN_TASK_BYTES } from '../../src/engine/state/topic.ts';
 import { StoreDamagedError } from '../../src/storage/store.ts';
 import { setKnobs } from '../simulation/world/knobs.ts';
 import { releaseAll } from '../support/queue.ts';
@@ -142,25 +143,38 @@ test('a call whose topics do not fit into memory together fails, and does not lo
   expect(await outcome).toMatchObject({ code: 'busy', detail: expect.stringContaining('name fewer topics') });
 });
 
-test('concurrent loads read one page at a time between pauses', async ({ server }) => {
+test("concurrent loads read one page between another tenant's calls", async ({ server }) => {
   const topics = namesOf('t/', 20);
   await fill(server.queue, topics, 20);
   await releaseAll(server.queue, await server.queue.lease({ max: 400 }), { delayMs: HOUR / 2 });
-  let [readsInTurn, most] = [0, 0];
-  let turn: Promise<void> | null = null;
-  const queue = await restart(server, { ...NO_ROOM, yieldToEventLoop: () => turn });
+  let [readsInTurn, most, busyMs] = [0, 0, 0];
+  const queue = await restart(server, {
+    ...NO_ROOM,
+    soon: setImmediate,
+    isTenantActive: () => true,
+    monotonic: () => busyMs,
+  });
   const readRange = server.store.readRange.bind(server.store);
   vi.spyOn(server.store, 'readRange').mockImplementation((table, from, limit) => {
     if (table === 'task') {
+      busyMs += 2;
       most = Math.max(most, ++readsInTurn);
-      turn ??= nextTurn().then(() => {
-        [turn, readsInTurn] = [null, 0];
-      });
+      void nextTurn().then(() => (readsInTurn = 0));
     }
     return readRange(table, from, limit);
   });
   await queue.lease({ topics });
   expect(most).toBe(1);
+});
+
+test("a loaded topic's open tasks count against the pins of running calls", async ({ server }) => {
+  await fill(server.queue, ['t'], 300);
+  await releaseAll(server.queue, await server.queue.lease({ max: 300 }), { delayMs: HOUR / 2 });
+  const queue = await restart(server);
+  const pins = vi.spyOn(RowCache.prototype, 'pin');
+  await queue.topic('t');
+  const [cache, pin] = [pins.mock.contexts[0] as RowCache, pins.mock.results[0]!.value as Pin];
+  expect(cache.addedBytes - pin.addedBytes).toBeGreaterThan(300 * OPEN_TASK_BYTES);
 });
 
 test('a call that keeps losing a single topic fails too', async () => {
