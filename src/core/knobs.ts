@@ -137,7 +137,7 @@ export const KNOBS = {
    * reads.
    */
   leaseLoads: 8,
-  /** If a log has more ids than this between its cursors, the loader yields to the event loop while it reads them. */
+  /** If a log has more ids than this between its cursors, the loader reads them in steps, between other calls. */
   fewOpenTasks: 10,
   /** The maximum number of message ids that an enqueue prefetches. */
   prefetchedIds: 32,
@@ -200,6 +200,11 @@ export const KNOBS = {
    * so loading more would fill the memory.
    */
   serviceBacklog: 1_000,
+  /**
+   * Due topics are shed only while more topics than this wait for the services, or if fewer take much memory. The timer
+   * reader is paused in both cases, so the services get to work before it loads the shed topics again.
+   */
+  shedBacklog: 3_000,
   /** The timer look-ahead starts when the timer reader lags by more than this. It also sleeps this long when idle. */
   lookaheadMs: 250,
   /** The page size of the timer look-ahead, and the size of its sample of due timers. */

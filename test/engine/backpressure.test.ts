@@ -5,8 +5,9 @@ import type { QueueError } from '../../src/core/errors.ts';
 import { formatLeaseToken } from '../../src/core/lease-token.ts';
 import { KeyedJob } from '../../src/engine/services/keyed-job.ts';
 import { setKnobs } from '../simulation/world/knobs.ts';
+import { releaseAll } from '../support/queue.ts';
 import { times } from '../support/times.ts';
-import { fill, namesOf } from './support/parking.ts';
+import { fill, MINUTE, namesOf } from './support/parking.ts';
 import { Server } from './support/server.ts';
 
 /**
@@ -70,7 +71,7 @@ test.each(Object.entries(LOADING_CALLS))('a %s loads no more due topics than fit
 });
 
 test.each(['a pause', 'a restart'])('due topics that grow are shed, and get their work after %s', async (how) => {
-  setKnobs({ serviceBacklog: 5, jobSlots: 5, indexPageTopics: 20, pinnedBytes: 10_000 });
+  setKnobs({ serviceBacklog: 5, shedBacklog: 15, jobSlots: 5, indexPageTopics: 20, pinnedBytes: 10_000 });
   const { server, queue, promoting } = await startedWithStuckPromoter(0);
   const withdrawals = vi.spyOn(KeyedJob.prototype, 'withdraw');
   const topics = namesOf('t', 1_000);
@@ -91,6 +92,30 @@ test.each(['a pause', 'a restart'])('due topics that grow are shed, and get thei
   if (how === 'a restart') await server.restart();
   for (let turn = 0; turn < 100 && server.queue.status().delayed > 0; turn++) await server.pass(10);
   expect(server.queue.status()).toMatchObject({ delayed: 0, ready: 11_000, repairs: 0 });
+});
+
+test('a few due topics with many retries are shed too', async () => {
+  setKnobs({ jobSlots: 1, timerPageRows: 1, indexPageTopics: 1, pinnedBytes: 10_000 });
+  const { server, queue, promoting } = await startedWithStuckPromoter(0);
+  const topics = namesOf('t', 20);
+  for (const topic of topics) {
+    await fill(queue, [topic], 500);
+    const leased = await queue.lease({ topics: [topic], max: 500 });
+    // An ordered topic keeps its retries in their rows even if memory is tight.
+    await queue.configure(topic, { ordered: true });
+    await releaseAll(queue, leased, { delayMs: 30 * MINUTE });
+  }
+  await fill(queue, topics, 1, { delayMs: MINUTE });
+  await server.pass(MINUTE);
+  for (const topic of topics) {
+    await queue.topic(topic);
+    await server.pass(1);
+    expect(queue.status().topicMemory).toBeLessThan(1.25);
+  }
+  const { ready } = queue.status();
+  promoting.resolve();
+  for (let turn = 0; turn < 200; turn++) await server.pass(10);
+  expect(queue.status()).toMatchObject({ ready: ready + topics.length, repairs: 0 });
 });
 
 test("Q10: another tenant's enqueue passes the calls that overfill the memory", async () => {

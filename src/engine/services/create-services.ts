@@ -34,11 +34,6 @@ import { expireTasks } from './task-expirer.ts';
 const ISOLATED_SHARE = 1 / 2;
 const ISOLATED_ERRORS: readonly string[] = ['store-unavailable', 'not-owner'];
 const BACKLOG_PAUSE_MS = 10;
-/**
- * Topics are shed only above this multiple of `KNOBS.serviceBacklog`, or if fewer take much memory. The timer reader is
- * paused in both cases, so the services get to work before it loads the shed topics again.
- */
-const KEPT_BACKLOGS = 3;
 
 export type Services = ReturnType<typeof createServices>;
 
@@ -85,7 +80,7 @@ export function createServices(context: ServiceContext) {
   const isBusy = (topic: string): boolean =>
     loader.slowLoads.isRunning(topic) || topicJobs.some((job) => job.has(topic));
   const canPostpone = (topic: string): boolean =>
-    sumOf('backlog') > (memory.isTightOnDueWork ? 0 : KEPT_BACKLOGS * KNOBS.serviceBacklog) &&
+    sumOf('backlog') > (memory.isTightOnDueWork ? 0 : KNOBS.shedBacklog) &&
     !topicJobs.some((job) => job.hasBegun(topic));
   const withdraw = (topic: string): void => {
     for (const job of topicJobs) job.withdraw(topic);

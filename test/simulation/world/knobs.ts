@@ -137,6 +137,7 @@ const SMALL: Readonly<Record<keyof Knobs, readonly number[]>> = {
   shortReadRows: [1, 4],
   backlogPartitions: [3, 20],
   pacedRows: [40, 100],
+  shedBacklog: [0, 1],
 };
 
 /** Each knob with its first value in `SMALL`, which is usually the smallest. */
