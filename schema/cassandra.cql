@@ -56,7 +56,7 @@ CREATE TABLE IF NOT EXISTS ebbmark.task (
 
 -- The checkpoint table: one row for each topic and priority, with the scan cursor and the completion cursor. Both only
 -- grow, and trimmed ≤ completion_cursor ≤ scan_cursor ≤ next_id. The completion scanner walks the tasks between the
--- two cursors, and re-enqueues stalled ones. The row with tier -1 holds the topic's settings in the last four columns,
+-- two cursors, and re-enqueues stalled ones. The row with tier -1 holds the topic's settings in the last five columns,
 -- so one read returns all.
 CREATE TABLE IF NOT EXISTS ebbmark.checkpoint (
   topic text,                          -- The name of the topic.
@@ -89,6 +89,7 @@ CREATE TABLE IF NOT EXISTS ebbmark.checkpoint (
   era bigint,                          -- The number of purges of the topic.
   purging bigint,                      -- 1: the server has not yet cancelled all tasks of earlier eras.
   generation bigint,                   -- The number of purges that also freed the topic's message ids.
+  purge_key text,                      -- The idempotency key of the last purge. A retry of that purge cancels no further tasks.
   PRIMARY KEY ((topic, segment), tier)
 ) WITH comment = 'Leveled compaction: rows are overwritten and read by key. Grace of ten days: a cleared value must not come back before a repair.'
   AND compaction = {'class': 'LeveledCompactionStrategy'}

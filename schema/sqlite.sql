@@ -159,6 +159,7 @@ CREATE TABLE topic (
   era INTEGER NOT NULL,                -- The number of purges of the topic.
   purging INTEGER NOT NULL,            -- 1: the server has not yet cancelled all tasks of earlier eras.
   generation INTEGER NOT NULL,         -- The number of purges that also freed the topic's message ids.
+  purge_key TEXT,                      -- The idempotency key of the last purge. A retry of that purge cancels no further tasks.
   PRIMARY KEY (topic)
 ) STRICT, WITHOUT ROWID;
 

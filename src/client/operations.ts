@@ -3,6 +3,7 @@
  * subscribers. Each method has the same name and arguments as on the embedded queue, and retries transient errors
  * for `retryMs`. A write that is not `repeatable` is not retried if it may have succeeded.
  */
+import { randomUUID } from 'node:crypto';
 import {
   type Args,
   classWith,
@@ -13,6 +14,7 @@ import {
   OPERATIONS,
   type Output,
 } from '../api/operations/index.ts';
+import { withIdempotencyKey } from '../api/operations/operation.ts';
 import type { QueueMethods, TaskInfo } from '../api/queue.ts';
 import { QueueError } from '../core/errors.ts';
 import { asLiteral } from '../core/fields.ts';
@@ -111,9 +113,10 @@ export class Operations {
     const operation = OPERATIONS[name];
     if (!(name in backend) || (operation.route === 'server' && !this.#isRemote))
       throw new QueueError('unsupported', `${name} needs a server; give the client an address instead of a queue`);
-    const args = given
+    const copies = given
       .map((arg) => withoutUnits(asLiteral(arg) as object))
       .map((arg) => (operation.writes ? copyOptions(arg) : arg));
+    const args = withIdempotencyKey(operation, copies, randomUUID);
     const repeatable = !operation.writes || operation.repeatable;
     const isSafe = typeof repeatable === 'boolean' ? repeatable : repeatable(...(args as never[]));
     const isRepeatable = (error: unknown) => isSafe || !mayHaveSucceeded(error);

@@ -4,6 +4,7 @@
  */
 import { copyInput } from '../api/copy-input.ts';
 import { invoke, OPERATIONS, type QueueOperation } from '../api/operations/index.ts';
+import { withIdempotencyKey } from '../api/operations/operation.ts';
 import { QueueBase } from '../api/operations/queue-base.ts';
 import type {
   EnqueueOptions,
@@ -68,7 +69,7 @@ export class RoutedQueue extends QueueBase implements TaskFlow {
       if (await this.#isConnectedElsewhere({ worker, prefixes })) return;
       return this.#route(name, [worker, prefixes, leasedUntil]);
     }
-    return this.#route(name, args);
+    return this.#route(name, withIdempotencyKey(OPERATIONS[name], args, this.#self.env.token));
   }
 
   async #route(name: QueueOperation, args: readonly unknown[]): Promise<unknown> {

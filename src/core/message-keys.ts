@@ -1,4 +1,5 @@
 import { FIRING_WINDOW_MS } from './bounds.ts';
+import { invalid } from './errors.ts';
 import { isFiringId } from './schedule.ts';
 import type { TopicSettings } from './settings.ts';
 
@@ -15,6 +16,16 @@ export const dedupWindowOf = (messageId: string, { dedupWindowMs }: TopicSetting
   dedupWindowMs === null || !(isFiringId(messageId) || messageId.startsWith('outbox:'))
     ? dedupWindowMs
     : Math.max(dedupWindowMs, FIRING_WINDOW_MS);
+
+/** The form of an idempotency key, as a regular expression and in words. */
+export const IDEMPOTENCY_KEY = { pattern: /^[\x21-\x7e]{1,255}$/, rule: '1 to 255 visible ASCII characters' } as const;
+
+/** @returns the key, or null if the call has none. @throws QueueError `invalid-input` */
+export function checkIdempotencyKey(key: string | undefined): string | null {
+  if (key === undefined) return null;
+  if (typeof key === 'string' && IDEMPOTENCY_KEY.pattern.test(key)) return key;
+  throw invalid('/idempotencyKey', key, IDEMPOTENCY_KEY.rule, '"6f1c1f0e-order-17"');
+}
 
 const FROM_KEY = 'idempotency-key:';
 

@@ -59,10 +59,10 @@ let skewMs = 0;
 export const serverNow = (): number => Date.now() + skewMs;
 
 /**
- * Makes the idempotency key for a POST, which a browser may resend by itself if a reused connection breaks. It avoids
+ * Makes the idempotency key for a change, which a browser may resend by itself if a reused connection breaks. It avoids
  * `randomUUID`, because pages over plain HTTP lack that function.
  */
-const newIdempotencyKey = (): string => crypto.getRandomValues(new Uint32Array(4)).join('-');
+export const newIdempotencyKey = (): string => crypto.getRandomValues(new Uint32Array(4)).join('-');
 
 /** Calls the API. Returns the parsed answer, and the length of its text in characters. */
 export async function request<T>(method: string, path: string, body?: object, signal?: AbortSignal) {

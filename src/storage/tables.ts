@@ -157,6 +157,7 @@ const DEFINITIONS = {
       era: ['integer', 'The number of purges of the topic.'],
       purging: ['integer', '1: the server has not yet cancelled all tasks of earlier eras.'],
       generation: ['integer', "The number of purges that also freed the topic's message ids."],
+      purgeKey: ['text?', 'The idempotency key of the last purge. A retry of that purge cancels no further tasks.'],
     },
   },
   prefix: {

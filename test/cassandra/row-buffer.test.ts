@@ -14,6 +14,7 @@ const row = (topic: string, version: number): TopicRow => ({
   settings: '{}',
   era: 0,
   purging: 0,
+  purgeKey: null,
   generation: 0,
 });
 

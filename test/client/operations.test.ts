@@ -1,7 +1,7 @@
 /** The client's methods that derive from the table of operations. */
 import { expect, onTestFinished, vi } from 'vitest';
 import { HTTP_OPERATIONS, OPERATIONS } from '../../src/api/operations/index.ts';
-import { Client, ClientClosedError, HttpQueue } from '../../src/client/index.ts';
+import { Client, ClientClosedError, HttpQueue, QueueError } from '../../src/client/index.ts';
 import { serverForTest } from '../http/support/server.ts';
 import { times } from '../support/times.ts';
 import { startProxy } from './support/proxy.ts';
@@ -104,6 +104,23 @@ it.for(['down', 'silent'])('drained keeps its time-out while the server is %s', 
   else proxy.hold();
   const client = clientFor(proxy.url, { retryMs: '1h', onError: () => {} });
   expect(await Promise.all([0, 50].map((timeoutMs) => client.drained('t', { timeoutMs })))).toEqual([false, false]);
+});
+
+it('a purge that is retried after a lost answer spares newer tasks', async () => {
+  const { url, queue } = await serverForTest();
+  const client = clientFor(url, { onError: () => {} });
+  await queue.enqueue('t', { payload: 'old' });
+  const { purge } = queue;
+  vi.spyOn(queue, 'purge').mockImplementationOnce(async (...args) => {
+    await purge(...args);
+    await queue.enqueue('t', { payload: 'new' });
+    throw new QueueError('outcome-unknown');
+  });
+  await client.purge('t');
+  expect(queue.purge).toHaveBeenCalledTimes(2);
+  expect((await client.topic('t')).counts.ready).toBe(1);
+  await client.purge('t');
+  expect((await client.topic('t')).counts.ready).toBe(0);
 });
 
 it('a read ends with its signal, also while it waits for a connection', async () => {

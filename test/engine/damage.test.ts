@@ -9,7 +9,15 @@ import { NO_ROOM } from './support/parking.ts';
 import { started } from './support/server.ts';
 
 const damaged = { code: 'topic-damaged', detail: expect.stringMatching(/^topic a is damaged: .*ebbmark audit/) };
-const topicWith = (settings: string) => ({ topic: 'a', version: 1, settings, generation: 0, era: 0, purging: 0 });
+const topicWith = (settings: string) => ({
+  topic: 'a',
+  version: 1,
+  settings,
+  generation: 0,
+  era: 0,
+  purging: 0,
+  purgeKey: null,
+});
 
 test.each<[string, Partial<CheckpointRow>]>([
   ['cursors that are out of order', { completionCursor: 2 }],

@@ -166,7 +166,7 @@ test.each([
   await cancel(engine, TOPIC, ids[5]!, {});
   await pass(10);
   await settle(engine, { ack: await take() });
-  await purge(engine, TOPIC, true);
+  await purge(engine, TOPIC, true, 'key');
   await finishPurge(engine, TOPIC);
   await forgetBelow(engine, 'p/*');
   await pass(400_000);

@@ -94,6 +94,21 @@ test('Q1: the late first try of a purge, whose caller has retried it at the next
     expect(owner.queue.status().ready).toBe(topics.length);
   }));
 
+test.each(['t/0001', 't/*'])('Q1: a purge of %s that is retried at the next owner spares newer tasks', (name) => {
+  setKnobs({ stepRows: 2 });
+  return inCluster({ ...CLUSTER, servers: 2 }, async ({ queue, loop, running }) => {
+    await fill(queue, ['t/0001'], 200);
+    const owner = running.find((server) => server.queue.status().ready > 0)!;
+    const caller = running.find((server) => server !== owner)!;
+    const purging = caller.queue.purge(name);
+    while ((await owner.queue.topic('t/0001')).counts.ready > 0) await loop.sleep(1);
+    await fill(owner.queue, ['t/0001'], 3);
+    owner.process.exit('kill');
+    await purging;
+    expect((await caller.queue.topic('t/0001')).counts.ready).toBe(3);
+  });
+});
+
 test('a large payload that is written ahead, while the other owner replaces it', () =>
   inCluster(CLUSTER, async ({ queue, servers }) => {
     const topic = TOPICS.find((name) => shardOf(name, CLUSTER.shards) === 1)!;

@@ -273,7 +273,7 @@ function fullRows(): { readonly [T in Table]: Rows[T] } {
     },
     content: { topic, uid: common.uid, name: 'result', version: 1, value: '"large"' },
     checkpoint: log(topic, 5),
-    topic: { topic, version: 2, settings: '{"paused":true}', era: 4, purging: 1, generation: 2 },
+    topic: { topic, version: 2, settings: '{"paused":true}', era: 4, purging: 1, generation: 2, purgeKey: 'k' },
     schedule: {
       ...{ name: 'nightly', version: 2, incarnation: common.uid, topic, pattern: '0 3 * * *', timeZone: 'Europe/Rome' },
       ...{

@@ -1,3 +1,4 @@
+import { randomUUID } from 'node:crypto';
 import type { Request, Source } from '@crawlee/core';
 import { HttpQueue, keyFromEnvironment, QueueError } from 'ebbmark/client';
 import { Forefront, NORMAL_PRIORITY } from './forefront.ts';
@@ -237,7 +238,8 @@ export class EbbmarkRequestManager {
     await this.#leases.releaseAll();
     this.#forefront.clear();
     this.#counts = { handled: 0, pending: 0 };
-    await retry(() => this.#queue.purge(this.#prefix, { forget: true }));
+    const idempotencyKey = randomUUID();
+    await retry(() => this.#queue.purge(this.#prefix, { forget: true, idempotencyKey }));
   }
 
   drop(): Promise<void> {

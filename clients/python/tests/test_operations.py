@@ -103,6 +103,19 @@ def test_a_call_that_may_have_been_done_is_not_repeated(client: Client, proxy: P
         assert isinstance(cancelled.exception(), ServerUnreachableError)
 
 
+def test_a_repeated_purge_spares_newer_tasks(client: Client, proxy: Proxy, topic: str) -> None:
+    client.publisher().publish(topic, "old")
+    with Client(proxy.url) as behind_proxy, ThreadPoolExecutor() as pool:
+        proxy.hold()
+        purging = pool.submit(behind_proxy.purge, topic)
+        eventually(lambda: client.topic(topic).counts.ready == 0)
+        client.publisher().publish(topic, "new")
+        proxy.cut()
+        proxy.release()
+        purging.result()
+    assert client.topic(topic).counts.ready == 1
+
+
 def test_bad_arguments_and_a_closed_client(server: Server) -> None:
     with Client(server.url) as client:
         with pytest.raises(QueueError, match="'' is not a name or an id"):

@@ -105,6 +105,21 @@ export const optionFields = ({ query = {}, body = {} }: Operation): Fields => ({
 export const takesOptions = (operation: Operation): boolean =>
   Object.keys(optionFields(operation)).length > 0 || takesSignal(operation);
 
+/**
+ * Gives a call an idempotency key, if its operation has that option and the caller has set none. Code that retries
+ * calls must apply it before the first try.
+ */
+export function withIdempotencyKey(
+  operation: Operation,
+  args: readonly unknown[],
+  newKey: () => string,
+): readonly unknown[] {
+  if (!operation.writes || !('idempotencyKey' in optionFields(operation))) return args;
+  const at = operation.params?.length ?? 0;
+  const options = args[at] as { readonly idempotencyKey?: string };
+  return args.with(at, { ...options, idempotencyKey: options.idempotencyKey ?? newKey() });
+}
+
 export const isBulk = (operation: Operation): boolean => operation.writes && operation.bulk === true;
 
 /** Whether a call with these arguments asks to wait. */

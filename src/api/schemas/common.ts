@@ -1,5 +1,6 @@
 /** Fields and path parameters that several operations share. */
 import { DEFAULT_LIMITS, TOPIC_BYTES } from '../../core/bounds.ts';
+import { IDEMPOTENCY_KEY } from '../../core/message-keys.ts';
 import { Count, Flag, Nullable, Optional, type Schema, Strict, Text, Within } from './schema.ts';
 
 /** A path parameter. It is also a leading argument of the operation's method. */
@@ -25,6 +26,9 @@ export const WORKER = param('worker', 'The name of the worker.');
 export const MESSAGE_ID = param('messageId', 'The message id of the task.');
 export const SCHEDULE_NAME = param('name', 'The name of the schedule.', 'nightly-report');
 export const KEY_ID = param('id', 'The id of the key, not the key itself.', '4f0c1d2e3b5a');
+
+export const IdempotencyKey = (description: string) =>
+  Text(description, { pattern: IDEMPOTENCY_KEY.pattern.source, title: IDEMPOTENCY_KEY.rule, examples: ['2f1c8a'] });
 
 /**
  * Schemas without fields. `Empty` is the query of an operation without options, and `NoBody` the body of a POST without

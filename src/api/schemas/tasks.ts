@@ -13,7 +13,7 @@ import {
   SEARCH_CHARACTERS,
   WAIT_MS,
 } from '../../core/bounds.ts';
-import { pageRequest, Refusal, TaskId, TOPIC } from './common.ts';
+import { IdempotencyKey, pageRequest, Refusal, TaskId, TOPIC } from './common.ts';
 import {
   Component,
   Count,
@@ -164,9 +164,8 @@ export const EnqueueBody = Strict(
 export const EnqueueHeaders = {
   type: 'object',
   properties: {
-    'idempotency-key': Text(
+    'idempotency-key': IdempotencyKey(
       'Makes it safe to retry this call: a repeated call with the same key gets the tasks of the first one. Use a new key for each new call; a key that comes with other payloads is refused. Tasks with a `messageId` do not need it.',
-      { pattern: '^[\\x21-\\x7e]{1,255}$', title: '1 to 255 visible ASCII characters', examples: ['2f1c8a'] },
     ),
     traceparent: Text(
       'The trace of this call (W3C Trace Context). The server adds it to the metadata of each task, so that workers can continue the trace. An invalid value is ignored.',

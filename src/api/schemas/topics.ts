@@ -1,6 +1,6 @@
 /** The schemas of topics: counts, lists, purge and redrive. */
 import { PAGE_TASKS, REDRIVE_TASKS, WAIT_MS } from '../../core/bounds.ts';
-import { NextPage, PrefixFilter, pageRequest, Refusal, TaskId } from './common.ts';
+import { IdempotencyKey, NextPage, PrefixFilter, pageRequest, Refusal, TaskId } from './common.ts';
 import { Component, Count, Flag, HttpOnly, List, Optional, Strict, Strings, Text, Within } from './schema.ts';
 import { TopicSettings } from './topic-settings.ts';
 
@@ -41,6 +41,11 @@ export const DrainedOptions = Strict({
 export const PurgeQuery = Strict({
   forget: Optional(
     Flag('Frees all message ids, so that the same tasks can be enqueued again. Default: false.', { examples: [true] }),
+  ),
+  idempotencyKey: Optional(
+    IdempotencyKey(
+      'Makes it safe to retry this call: a topic whose last purge had the same key keeps its newer tasks. Use a new key for each new purge. Default: the client makes one.',
+    ),
   ),
 });
 

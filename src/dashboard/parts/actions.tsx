@@ -3,7 +3,7 @@ import { Ban, CircleStop, Pause as PauseIcon, Play, RotateCcw, Timer, Trash2 } f
 import type { ComponentChildren } from 'preact';
 import type { RedriveResult, TopicCounts, TopicInfo } from '../../api/queue.ts';
 import { REFUSALS_SHOWN } from '../../core/bounds.ts';
-import { type CallError, call, path } from '../api.ts';
+import { type CallError, call, newIdempotencyKey, path } from '../api.ts';
 import { atLeast, count, counted, taskName } from '../format.ts';
 import { cancel, endAttempt, type ShownTask } from '../task-changes.ts';
 import { type Bound, checkAction, checkCancel } from '../task-warnings.ts';
@@ -99,7 +99,8 @@ export function Redrive({ topic, dead, isLowerBound = false }: OfTopics & { read
 export function Purge(props: OfTopics & { readonly counts: TopicCounts; readonly topics?: string }) {
   const { topic, counts, topics, isLowerBound = false } = props;
   const waiting = counts.ready + counts.delayed;
-  const run = () => call('DELETE', path('topics', topic)).then(() => `Purged ${topic}.`);
+  const run = () =>
+    call('DELETE', `${path('topics', topic)}?idempotencyKey=${newIdempotencyKey()}`).then(() => `Purged ${topic}.`);
   const parts = [
     counted(waiting, 'waiting task'),
     ...(counts.leased > 0 ? [counted(counts.leased, 'running task')] : []),

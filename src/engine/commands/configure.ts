@@ -69,9 +69,9 @@ export function changeTopic(
   state: State,
   { name, row }: Topic,
   settings: Own,
-  patch: Partial<Pick<TopicRow, 'era' | 'purging' | 'generation'>>,
+  patch: Partial<Pick<TopicRow, 'era' | 'purging' | 'generation' | 'purgeKey'>>,
 ): void {
-  const { version, ...before } = row ?? { version: 0, era: 0, purging: 0, generation: 0 };
+  const { version, ...before } = row ?? { version: 0, era: 0, purging: 0, generation: 0, purgeKey: null };
   state.put('topic', row, {
     ...before,
     topic: name,

@@ -8,10 +8,10 @@ import { refusal } from '../../api/enqueue-parts.ts';
 import type { EnqueueOptions, EnqueueResult, TaskInput } from '../../api/queue.ts';
 import { type CheckedTask, checkCount, checkTask } from '../../api/validate.ts';
 import { ENQUEUE_TASKS, FIRING_WINDOW_MS } from '../../core/bounds.ts';
-import { invalid, QueueError } from '../../core/errors.ts';
+import { QueueError } from '../../core/errors.ts';
 import { checkFields } from '../../core/fields.ts';
 import { KNOBS } from '../../core/knobs.ts';
-import { dedupWindowOf, keyIn, messageIdFromKey, messageIdKey } from '../../core/message-keys.ts';
+import { checkIdempotencyKey, dedupWindowOf, keyIn, messageIdFromKey, messageIdKey } from '../../core/message-keys.ts';
 import { checkTopic } from '../../core/names.ts';
 import { refusalOf } from '../../core/quota.ts';
 import { isFiringId } from '../../core/schedule.ts';
@@ -342,10 +342,4 @@ function quotaRefusal(topic: Topic, { payload, metadata, messageId }: CheckedTas
   const size = taskBytes({ payload, metadata, messageId, history: null });
   const { ready, delayed } = topic.counts();
   return refusalOf(topic.settings, { tasks: ready + delayed, bytes: topic.waitingBytes }, size);
-}
-
-function checkIdempotencyKey(key: string | undefined): string | null {
-  if (key === undefined) return null;
-  if (typeof key === 'string' && /^[\x21-\x7e]{1,255}$/.test(key)) return key;
-  throw invalid('/idempotencyKey', key, '1 to 255 visible ASCII characters', '"6f1c1f0e-order-17"');
 }

@@ -5,12 +5,16 @@
  * of a purge raises the era. From then on, workers get no task of an earlier era, and counts exclude them.
  * `finishPurge` then cancels those tasks in steps. If the server dies meanwhile, the next owner finishes the purge.
  *
+ * That commit also stores the call's idempotency key. A retry with the same key only finishes the purge. Raising the era
+ * again would cancel the tasks that were acknowledged since the first try.
+ *
  * A purge can also free message ids. The row of each id stores the topic's generation, and an id from an older
  * generation counts as free. So raising the generation frees all ids with one write.
  */
 
 import { type FullArgs, shardsOf } from '../../api/operations/index.ts';
 import { QueueError } from '../../core/errors.ts';
+import { checkIdempotencyKey } from '../../core/message-keys.ts';
 import { checkTopics, isPrefix } from '../../core/names.ts';
 import { DELAYED_TIER, type KeyOf } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
@@ -41,8 +45,9 @@ export async function purgeTopics(
   finishLater: (topics: readonly string[]) => void,
 ): Promise<void> {
   const { forget = false, signal } = options;
+  const key = checkIdempotencyKey(options.idempotencyKey);
   const purgeTopic = async (topic: string, forget: boolean): Promise<void> => {
-    await purge(engine, topic, forget).catch((error: unknown) => {
+    await purge(engine, topic, forget, key).catch((error: unknown) => {
       if (error instanceof QueueError && error.code === 'outcome-unknown') finishLater([topic]);
       throw error;
     });
@@ -84,14 +89,17 @@ export async function purgeTopics(
 /**
  * Raises the era of a topic. The caller must call `finishPurge` afterwards.
  * @param forget whether to free the message ids too
+ * @param purgeKey the call's idempotency key. Nothing changes if the topic's last purge had the same key
  * @throws QueueError `topic-not-found`
  */
-export async function purge(engine: Engine, name: string, forget: boolean): Promise<void> {
+export async function purge(engine: Engine, name: string, forget: boolean, purgeKey: string | null): Promise<void> {
   const { state, env } = engine;
   await engine.execute(() => {
     const topic = existingTopic(engine, name);
+    if (purgeKey !== null && topic.row?.purgeKey === purgeKey) return;
     const generation = (topic.row?.generation ?? 0) + Number(forget);
-    changeTopic(state, topic, { ...topic.own, purgedAt: env.now() }, { era: topic.era + 1, purging: 1, generation });
+    const settings = { ...topic.own, purgedAt: env.now() };
+    changeTopic(state, topic, settings, { era: topic.era + 1, purging: 1, generation, purgeKey });
   });
 }
 

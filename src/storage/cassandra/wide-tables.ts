@@ -42,7 +42,7 @@ function definitionOf(table: Table): WideTable {
   const all = [...computed, ...columnsOf(table), ...parts];
   let { about } = TABLES[table];
   if (table === 'checkpoint') {
-    about += " The row with tier -1 holds the topic's settings in the last four columns, so one read returns all.";
+    about += " The row with tier -1 holds the topic's settings in the last five columns, so one read returns all.";
     all.push(...columnsOf('topic').filter(([column]) => !all.some(([name]) => name === column)));
   }
   const key = [...partition, ...clustering];

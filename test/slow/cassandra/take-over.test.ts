@@ -20,7 +20,15 @@ describe.skipIf(database === null)('the shards of a server that is presumed dead
       let [row] = await store.read('topic', [KEY]);
       for (;;) {
         const version: number = (row?.version ?? 0) + 1;
-        const next: TopicRow = { ...KEY, version, settings: `{"by":${server}}`, era: 0, purging: 0, generation: 0 };
+        const next: TopicRow = {
+          ...KEY,
+          version,
+          settings: `{"by":${server}}`,
+          era: 0,
+          purging: 0,
+          generation: 0,
+          purgeKey: null,
+        };
         try {
           await store.commit([{ table: 'topic', before: row ?? null, after: next }], []);
         } catch (error) {

@@ -292,6 +292,7 @@ class AsyncOperations(ABC):
         topic: AnyTopic,
         *,
         forget: bool | None = None,
+        idempotency_key: str | None = None,
     ) -> None:
         """Purge a topic or a prefix: cancel all of its tasks. Workers lose their leases. See `Client.purge`."""
         call = Call(
@@ -300,6 +301,7 @@ class AsyncOperations(ABC):
             params=[topic],
             query={
                 "forget": forget,
+                "idempotencyKey": idempotency_key,
             },
             is_bulk=True,
         )

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Final
 from urllib.parse import quote, urlencode
+from uuid import uuid4
 
 from ._convert import Model, fields_of
 from ._errors import invalid
@@ -49,10 +50,12 @@ class Call:
     """The encoded body."""
 
     def __post_init__(self) -> None:
-        """Encodes the body. Raises QueueError `invalid-input`.
+        """Encodes the body, and makes a missing idempotency key. Raises QueueError `invalid-input`.
 
         This happens on the caller's thread, because a payload's serializer is user code and could block the engine.
         """
+        if self.query.get("idempotencyKey", "") is None:
+            object.__setattr__(self, "query", {**self.query, "idempotencyKey": str(uuid4())})
         object.__setattr__(self, "content", None if self.body is None else encode(_fields(self.body), ""))
 
     def target(self) -> str:

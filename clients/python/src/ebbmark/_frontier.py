@@ -7,6 +7,7 @@ import hashlib
 from collections.abc import Callable, Mapping
 from concurrent.futures import Future
 from urllib.parse import quote
+from uuid import uuid4
 
 from . import _wire as wire
 from ._base import BaseClient
@@ -108,4 +109,4 @@ class Frontier:
 
     async def purge(self) -> None:
         """Cancels all requests that wait, and forgets all pages, so that the crawl can begin anew."""
-        await self.core.ask("DELETE", f"{self._all}?forget=true", waits=_PURGE_SECONDS)
+        await self.core.ask("DELETE", f"{self._all}?forget=true&idempotencyKey={uuid4()}", waits=_PURGE_SECONDS)

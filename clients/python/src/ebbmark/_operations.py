@@ -409,12 +409,15 @@ class Operations(ABC):
         topic: AnyTopic,
         *,
         forget: bool | None = None,
+        idempotency_key: str | None = None,
     ) -> None:
         """Purge a topic or a prefix: cancel all of its tasks. Workers lose their leases.
 
         Raises QueueError: `topic-invalid`, `topic-not-found`, `outcome-unknown`.
 
         forget: Frees all message ids, so that the same tasks can be enqueued again. Default: false.
+        idempotency_key: Makes it safe to retry this call: a topic whose last purge had the same key keeps its newer
+            tasks. Use a new key for each new purge. Default: the client makes one.
         """
         call = Call(
             "DELETE",
@@ -422,6 +425,7 @@ class Operations(ABC):
             params=[topic],
             query={
                 "forget": forget,
+                "idempotencyKey": idempotency_key,
             },
             is_bulk=True,
         )
