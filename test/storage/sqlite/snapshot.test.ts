@@ -87,7 +87,7 @@ it('lets automatic WAL checkpoints resume', () => {
   expect(before).toBeGreaterThan(0);
   snapshots.begin();
   expect(db.pragma('wal_autocheckpoint', { simple: true })).toBe(0);
-  db.exec("INSERT INTO topic VALUES ('t', 1, '{}', 0, 0, 0)");
+  db.exec("INSERT INTO topic VALUES ('t', 1, '{}', 0, 0, 0, NULL)");
   snapshots.committed();
   expect(snapshots.isOpen).toBe(false);
   expect(db.pragma('wal_autocheckpoint', { simple: true })).toBe(before);
