@@ -23,7 +23,7 @@ CREATE TABLE IF NOT EXISTS ebbmark.task (
   segment bigint,                      -- id / 10000. It bounds the size of a partition.
   tier bigint,                         -- The priority level, 0 to 9. Tier 10 holds dead letters.
   id bigint,                           -- The auto-increment id: 0, 1, 2, … in each log. See checkpoint.next_id.
-  part text,                           -- Empty, or "NAME/N": then payload is piece N of the large value "@NAME".
+  part text,                           -- Empty, or "NAME/N": then payload is chunk N of the large value "@NAME".
   uid text,                            -- A ULID that identifies the task, also after a move.
   due_at bigint,                       -- A retry waits until this time. Null: no delay.
   version bigint,                      -- 1 for a new row. Each change adds 1.
@@ -134,7 +134,7 @@ CREATE TABLE IF NOT EXISTS ebbmark.delayed (
   segment bigint,                      -- Always 0, so that the row has the same replicas as the first tasks.
   due_at bigint,                       -- When the task becomes ready.
   uid text,                            -- A ULID that identifies the task, also after a move.
-  part text,                           -- Empty, or "NAME/N": then payload is piece N of the large value "@NAME".
+  part text,                           -- Empty, or "NAME/N": then payload is chunk N of the large value "@NAME".
   version bigint,                      -- 1 for a new row. Each change adds 1.
   status text,                         -- ready, leased, done, expired, cancelled, or moved to another row.
   message_id text,                     -- The producer's id for the task. See the table message.
@@ -323,7 +323,7 @@ CREATE TABLE IF NOT EXISTS ebbmark.active (
 
 -- The timer index: when the owner must load which topic. The owner reads it forwards, and drops whole partitions
 -- behind it.
-CREATE TABLE IF NOT EXISTS ebbmark.wake (
+CREATE TABLE IF NOT EXISTS ebbmark.timer (
   shard int,                           -- The shard of the topic.
   period bigint,                       -- timer_at in whole hours.
   timer_at bigint,                     -- See checkpoint.timer_at. The row stays when that column changes.

@@ -292,17 +292,17 @@ CREATE TABLE journal (
   PRIMARY KEY (number)
 ) STRICT;
 
--- Pieces of very large values. The server writes them one by one, before the commit that refers to them.
-CREATE TABLE piece (
+-- Chunks of very large values. The server writes them one by one, before the commit that refers to them.
+CREATE TABLE chunk (
   name TEXT NOT NULL,                  -- "@" and a random id. content.value holds this name instead of the value.
-  number INTEGER NOT NULL,             -- The position of the piece in the value.
-  value ANY NOT NULL,                  -- The text or bytes of the piece.
+  number INTEGER NOT NULL,             -- The position of the chunk in the value.
+  value ANY NOT NULL,                  -- The text or bytes of the chunk.
   PRIMARY KEY (name, number)
 ) STRICT;
 
--- Values in the table piece that no commit refers to yet. The server deletes them if none follows.
+-- Values in the table chunk that no commit refers to yet. The server deletes them if none follows.
 CREATE TABLE loose (
-  name TEXT,                           -- As in the table piece.
+  name TEXT,                           -- As in the table chunk.
   PRIMARY KEY (name)
 ) STRICT, WITHOUT ROWID;
 
@@ -318,8 +318,8 @@ CREATE INDEX message_end ON message (keep_until) WHERE keep_until IS NOT NULL;
 -- Receipts of producers by their end, for their deletion.
 CREATE INDEX producer_end ON producer (keep_until);
 
--- Deletes the pieces of a deleted value.
-CREATE TRIGGER content_deleted AFTER DELETE ON content BEGIN DELETE FROM piece WHERE name = old.value; END;
+-- Deletes the chunks of a deleted value.
+CREATE TRIGGER content_deleted AFTER DELETE ON content BEGIN DELETE FROM chunk WHERE name = old.value; END;
 
--- Deletes the pieces of a replaced value.
-CREATE TRIGGER content_replaced AFTER UPDATE OF value ON content BEGIN DELETE FROM piece WHERE name = old.value; END;
+-- Deletes the chunks of a replaced value.
+CREATE TRIGGER content_replaced AFTER UPDATE OF value ON content BEGIN DELETE FROM chunk WHERE name = old.value; END;

@@ -22,7 +22,7 @@ import { assertNotCopying, assertUnsealed, readSeal, type SealReader } from './s
 import { saveSnapshot } from './storage/sqlite/atomic-file.ts';
 import type { Compaction, CopyOptions, SavedCopy, StagedStore } from './storage/sqlite/backup-types.ts';
 import { openFile } from './storage/sqlite/open-file.ts';
-import { compactSqliteStore, stageSqliteStore } from './storage/sqlite/replace.ts';
+import { compactSqliteStore, stageSqliteStore } from './storage/sqlite/replace-file.ts';
 import { snapshotOfFile } from './storage/sqlite/snapshot.ts';
 import { SqliteStore } from './storage/sqlite/store.ts';
 import { type Migration, NO_FILE } from './storage/store.ts';
@@ -173,12 +173,12 @@ export async function openLocalQueue(options: OpenOptions): Promise<EngineQueue 
     if (maxBytes !== null) {
       throw invalid('maxStoreBytes', maxBytes, 'supported by this store: only SQLite stores have a limit', 'none');
     }
-    const [{ openKeyspace }, { ClusterQueue }, { HttpTransport }] = await Promise.all([
+    const [{ openKeyspace }, { ClusterQueue }, { HttpPeerTransport }] = await Promise.all([
       cassandraDriver(),
       import('./cluster/queue.ts'),
-      import('./cluster/http-transport.ts'),
+      import('./cluster/http-peer-transport.ts'),
     ]);
-    const transport = new HttpTransport(options.tls ?? {}, log);
+    const transport = new HttpPeerTransport(options.tls ?? {}, log);
     const open = async () => {
       const keyspace = await openKeyspace(cassandraOptions(options));
       await refuseSealed(keyspace.database.name, keyspace.reader, keyspace.close);

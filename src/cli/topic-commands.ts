@@ -1,9 +1,9 @@
 /** Commands that inspect, configure and operate topics. */
 import type { Command } from 'commander';
 import type { Blocker, Explanation, TopicCursors, TopicInfo } from '../api/queue.ts';
+import { describeScanner } from '../core/describe-scanner.ts';
 import { definedFields } from '../core/fields.ts';
 import { prioritiesOf } from '../core/priority.ts';
-import { scannerText } from '../core/scanner-text.ts';
 import { SETTING_NAMES, type TopicSettings } from '../core/settings.ts';
 import { duration, safeText, time } from '../core/text.ts';
 import { statusText } from '../http/observability/status-page.ts';
@@ -216,7 +216,7 @@ function cursorsText({ topic, priorities, scanner }: TopicCursors, settings: Top
       `Priority ${label(priority)} waits for entry ${oldestUnsettled.entry}: task ${shortId(oldestUnsettled.task)}${until}.`,
     ];
   });
-  return [rows, ...(unsettled.length === 0 ? [] : ['', ...unsettled]), '', scannerText(scanner, time)].join('\n');
+  return [rows, ...(unsettled.length === 0 ? [] : ['', ...unsettled]), '', describeScanner(scanner, time)].join('\n');
 }
 
 export function whyText({ topic, task, servable, blockers, hasWorkers, running }: Explanation): string {

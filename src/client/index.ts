@@ -8,7 +8,6 @@ export type { Backend } from './backend.ts';
 export { Client, type ClientOptions } from './client.ts';
 export type { ErrorContext } from './context.ts';
 export type { DrainOptions } from './drain.ts';
-export type { TwoPhase } from './drainable.ts';
 export {
   ClientClosedError,
   ClientDrainingError,
@@ -22,6 +21,7 @@ export {
 } from './errors.ts';
 export { HttpQueue } from './http-queue.ts';
 export { keyFromEnvironment } from './key.ts';
+export type { TwoPhase } from './lifecycle.ts';
 export type { PublishCounts, PublishManyOptions } from './publish-many.ts';
 export type { Publisher, PublishOptions, ResultOptions, TaskHandle, TaskToPublish } from './publisher.ts';
 export type { Health, Subscriber } from './subscriber.ts';

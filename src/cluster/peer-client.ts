@@ -57,7 +57,7 @@ export interface PeerResponse {
   readonly body: Uint8Array;
 }
 
-/** A transport carries requests to peers: `http-transport.ts`, or the simulator's network. */
+/** A transport carries requests to peers: `http-peer-transport.ts`, or the simulator's network. */
 export interface PeerTransport {
   /** @throws PeerUnreachableError */
   send(request: PeerRequest): Promise<PeerResponse>;

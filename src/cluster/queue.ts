@@ -10,7 +10,7 @@ import type { ForwardingKey, Queue, QueueStatus, ServerInfo } from '../api/queue
 import { shardOf } from '../core/message-keys.ts';
 import type { PeerAnswers } from '../core/wire.ts';
 import { Counters } from '../engine/counters.ts';
-import type { Suspect } from '../engine/scanner-messages.ts';
+import type { Suspect } from '../engine/scanner-protocol.ts';
 import { PeriodicJob } from '../engine/services/periodic-job.ts';
 import type { Keyspace } from '../storage/cassandra/keyspace.ts';
 import { LeaseFanOut, type LeaseHere } from './lease-fan-out.ts';

@@ -23,7 +23,7 @@ import type { AuditableStore } from '../storage/auditable-store.ts';
 import { type Change, StoreDamagedError } from '../storage/store.ts';
 import { expires, type Table } from '../storage/tables.ts';
 import { batchesOf, cellsOf, keyOf, type Position, type TableRow } from './items.ts';
-import { Seal } from './seal.ts';
+import { Seal } from './seal-writer.ts';
 import { COPIED, itemsOf } from './source-rows.ts';
 
 export interface StoreCopyOptions {

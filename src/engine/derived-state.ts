@@ -12,7 +12,7 @@ import { FALLBACK_SETTINGS } from '../core/settings.ts';
 import { DELAYED_TIER, type DelayedRow, type Task, type TaskRow, type TopicRow } from '../storage/tables.ts';
 import { countTransition, type Statistics } from './counters.ts';
 import type { Activity } from './history/activity.ts';
-import type { LoadedOpenTasks } from './loader.ts';
+import type { LoadedOpenTasks } from './loading/loader.ts';
 import type { ParkingContext } from './parking/context.ts';
 import type { Feeder } from './parking/feeder.ts';
 import type { IndexEntries } from './parking/index-entries.ts';

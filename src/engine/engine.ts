@@ -1,11 +1,11 @@
 /**
  * The engine runs each call in three phases:
  *
- * 1. **Load** (`loader.ts`). If the cache lacks rows that the command needs, the engine reads them. Other calls go on
+ * 1. **Load** (`loading/loader.ts`). If the cache lacks rows that the command needs, the engine reads them. Other calls go on
  *    meanwhile.
  * 2. **Decide** (`state/state.ts`). The command runs as one function without `await`. It applies entirely or not at
  *    all.
- * 3. **Commit** (`group-commit.ts`). The changes join the next commit. The caller gets its answer when that commit is
+ * 3. **Commit** (`writing/group-commit.ts`). The changes join the next commit. The caller gets its answer when that commit is
  *    durable.
  *
  * A read waits for a commit too, because its answer may depend on a change that is not durable yet. Right before each
@@ -22,30 +22,22 @@ import { QueueError } from '../core/errors.ts';
 import { KNOBS } from '../core/knobs.ts';
 import { FencedError, type Store, StoreDamagedError, StoreUnavailableError } from '../storage/store.ts';
 import { shardOfRow, type Table } from '../storage/tables.ts';
-import { Backpressure } from './backpressure.ts';
 import { watchForJump } from './clock-jump.ts';
-import {
-  commitContentBytes,
-  decisionBytes,
-  MAX_WRITTEN_BYTES,
-  newContentBytes,
-  rewriteBytes,
-  scatterBytes,
-  trimBytes,
-} from './commit-size.ts';
 import { Counters } from './counters.ts';
 import { DerivedState } from './derived-state.ts';
-import { type CommitEnvironment, GroupCommit } from './group-commit.ts';
 import { Activity } from './history/activity.ts';
-import { LeaseGrace } from './lease-grace.ts';
-import { Loader } from './loader.ts';
+import { Backpressure } from './loading/backpressure.ts';
+import { Loader } from './loading/loader.ts';
+import { assertRoom, TopicsLoadingError, TopicsUnavailableError } from './loading/unavailable-topics.ts';
+import { WorkingSet } from './loading/working-set.ts';
 import { Feeder } from './parking/feeder.ts';
 import { IndexEntries } from './parking/index-entries.ts';
 import { Shards } from './parking/shards.ts';
 import { TimerReader } from './parking/timer-reader.ts';
 import { QueryCache } from './queries/query-cache.ts';
 import { TopicScan } from './queries/topic-scan.ts';
-import type { Suspect } from './scanner-messages.ts';
+import type { Suspect } from './scanner-protocol.ts';
+import { LeaseGrace } from './scheduling/lease-grace.ts';
 import { LeaseIndex } from './scheduling/lease-index.ts';
 import { Retention } from './scheduling/retention.ts';
 import { RunningPurges } from './scheduling/running-purges.ts';
@@ -53,9 +45,7 @@ import { type Listeners, Scheduler } from './scheduling/scheduler.ts';
 import { SleepingServices } from './scheduling/sleeping-services.ts';
 import { StepScheduler } from './scheduling/step-scheduler.ts';
 import { type SystemTimer, TimerQueue } from './scheduling/timer-queue.ts';
-import { type Pacer, WriteWindow } from './scheduling/write-window.ts';
 import { CacheMiss } from './state/cache-miss.ts';
-import { ContentWriteAhead } from './state/content-write-ahead.ts';
 import { MAX_CACHE_BYTES, MemoryBudget, type MemoryLimits } from './state/memory-budget.ts';
 import { PendingReports } from './state/pending-reports.ts';
 import { DecisionTooLargeError } from './state/read-budget.ts';
@@ -64,10 +54,20 @@ import { State } from './state/state.ts';
 import { withShrinking } from './state/steps.ts';
 import { partlyDone } from './store-errors.ts';
 import { timedStore } from './timed-store.ts';
-import { assertRoom, TopicsLoadingError, TopicsUnavailableError } from './unavailable-topics.ts';
 import { KeyedMutex } from './util/keyed-mutex.ts';
-import { WorkingSet } from './working-set.ts';
-import { Throttled, WriteThrottle } from './write-throttle.ts';
+import {
+  commitContentBytes,
+  decisionBytes,
+  MAX_WRITTEN_BYTES,
+  newContentBytes,
+  rewriteBytes,
+  scatterBytes,
+  trimBytes,
+} from './writing/commit-size.ts';
+import { ContentWriteAhead } from './writing/content-write-ahead.ts';
+import { type CommitEnvironment, GroupCommit } from './writing/group-commit.ts';
+import { Throttled, WriteThrottle } from './writing/write-throttle.ts';
+import { type Pacer, WriteWindow } from './writing/write-window.ts';
 
 /**
  * The maximum bytes of large rows that one decision may load. That is far more than a step (`KNOBS.stepBytes`) or the

@@ -72,7 +72,7 @@ test.each([
   ['a payload', "UPDATE task SET payload = '{' WHERE id = 3", { 'damaged-task': [1, 0] }, { 'damaged-task': [1, 0] }],
   ['a cursor of delayed tasks', 'UPDATE checkpoint SET trimmed = 1 WHERE tier = 11', { 'cursor-order': [1, 1] }, {}],
   ['a negative cursor', 'UPDATE checkpoint SET trimmed = -1 WHERE tier = 5', { 'cursor-order': [1, 1] }, {}],
-  ['a chunk', 'DELETE FROM piece WHERE number = 1', { 'missing-content': [1, 0] }, { 'missing-content': [1, 0] }],
+  ['a chunk', 'DELETE FROM chunk WHERE number = 1', { 'missing-content': [1, 0] }, { 'missing-content': [1, 0] }],
   ['a lane', 'UPDATE checkpoint SET lane = 12 WHERE tier = 5', { 'unlisted-log': [1, 1] }, {}],
   ['a timer', 'UPDATE checkpoint SET timer_at = NULL WHERE tier = 11', { 'unlisted-log': [1, 1] }, {}],
   ['a late timer', 'UPDATE checkpoint SET timer_at = timer_at + 1000 WHERE tier = 11', { 'late-timer': [1, 1] }, {}],
@@ -200,7 +200,7 @@ test.each([
 test('a publisher can replace a payload that has lost a chunk', async () => {
   const path = tempFile();
   const task = { payload: 'x'.repeat(600_000), messageId: 'm', onDuplicate: 'replace' } as const;
-  for (const damage of ['DELETE FROM piece WHERE number = 1', '']) {
+  for (const damage of ['DELETE FROM chunk WHERE number = 1', '']) {
     const queue = await EngineQueue.start(opened(path), { ...systemEnvironment(), soon: setImmediate }, silentLogger);
     await queue.enqueue('t', task).finally(() => queue.stop());
     new Database(path).exec(damage).close();

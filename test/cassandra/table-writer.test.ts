@@ -5,7 +5,7 @@ import { KNOBS } from '../../src/core/knobs.ts';
 import { entryWrites } from '../../src/storage/cassandra/index-tables.ts';
 import { Journal } from '../../src/storage/cassandra/journal.ts';
 import { TableWriter } from '../../src/storage/cassandra/table-writer.ts';
-import { WAKE } from '../../src/storage/cassandra/wide-tables.ts';
+import { TIMER } from '../../src/storage/cassandra/wide-tables.ts';
 import { StoreUnavailableError } from '../../src/storage/store.ts';
 import { log } from '../storage/rows.ts';
 import { memoryKeyspace } from './memory-keyspace.ts';
@@ -43,7 +43,7 @@ test('timers in a thousand different hours leave room for commits on the connect
 test('an index write does not fail with another partition of its shard', async () => {
   const { database, indexes } = (await memoryKeyspace()).keyspace;
   vi.spyOn(database, 'write').mockImplementation(async ([first]) => {
-    if (first!.table === WAKE) throw new StoreUnavailableError('no quorum');
+    if (first!.table === TIMER) throw new StoreUnavailableError('no quorum');
   });
   const outcomes = await Promise.allSettled(entryWrites(null, log('t', 5), 1).map((write) => indexes.write(write)));
   expect(outcomes.map(({ status }) => status)).toEqual(['fulfilled', 'rejected']);

@@ -3,7 +3,7 @@ import { expect, onTestFinished, test } from 'vitest';
 import { systemEnvironment } from '../../src/api/environment.ts';
 import { silentLogger } from '../../src/api/logger.ts';
 import { listenForPeers } from '../../src/cluster/embedded-rpc-server.ts';
-import { HttpTransport } from '../../src/cluster/http-transport.ts';
+import { HttpPeerTransport } from '../../src/cluster/http-peer-transport.ts';
 import { LinkMonitor } from '../../src/cluster/link-monitor.ts';
 import { Peers } from '../../src/cluster/peer-client.ts';
 import { fromWire, toWire } from '../../src/cluster/peer-encoding.ts';
@@ -22,7 +22,7 @@ test.each([
   let now = 0;
   const servers = await Promise.all(
     NAMES.map(async (name) => {
-      const peers = new Peers(systemEnvironment(), new HttpTransport({}, silentLogger));
+      const peers = new Peers(systemEnvironment(), new HttpPeerTransport({}, silentLogger));
       const links = new LinkMonitor(name, { ...systemEnvironment(), monotonic: () => now }, peers, silentLogger);
       const answer = async (_method: string, body: Uint8Array) => {
         const [, [caller]] = fromWire(body) as [unknown, [string]];

@@ -1,7 +1,7 @@
 /** One server whose database in memory stops answering, on a clock that the test moves. */
 import { expect, onTestFinished, test } from 'vitest';
 import { silentLogger } from '../../src/api/logger.ts';
-import { HttpTransport } from '../../src/cluster/http-transport.ts';
+import { HttpPeerTransport } from '../../src/cluster/http-peer-transport.ts';
 import { ClusterQueue } from '../../src/cluster/queue.ts';
 import { refused } from '../../src/core/errors.ts';
 import type { WideColumnDatabase } from '../../src/storage/cassandra/wide-column.ts';
@@ -60,7 +60,7 @@ test('the log says what is wrong with an address that the database refuses after
   const lines: object[] = [];
   const log = { ...silentLogger, warn: (fields: object) => void lines.push(fields) };
   const open = () => Promise.reject(lines.length === 0 ? new StoreUnavailableError('away') : refused('dc', 'unknown'));
-  const queue = await ClusterQueue.start(open, { env, log, transport: new HttpTransport({}, silentLogger) }, 0);
+  const queue = await ClusterQueue.start(open, { env, log, transport: new HttpPeerTransport({}, silentLogger) }, 0);
   onTestFinished(() => queue.stop());
   await env.advance(5_000);
   expect(lines[1]).toMatchObject({ detail: 'dc: unknown' });

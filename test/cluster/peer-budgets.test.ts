@@ -2,7 +2,7 @@
 import { EventEmitter, once } from 'node:events';
 import { expect, onTestFinished, test } from 'vitest';
 import { silentLogger } from '../../src/api/logger.ts';
-import { HttpTransport } from '../../src/cluster/http-transport.ts';
+import { HttpPeerTransport } from '../../src/cluster/http-peer-transport.ts';
 import { Peers } from '../../src/cluster/peer-client.ts';
 import { toWire } from '../../src/cluster/peer-encoding.ts';
 import type { BudgetLimits } from '../../src/http/overload/sizing.ts';
@@ -29,7 +29,7 @@ async function start(budgets: Partial<BudgetLimits>) {
   const server = await createServer((await testQueue()).queue, { peers, budgets });
   const address = await server.listen('127.0.0.1', 0);
   const env = manualEnvironment();
-  const client = new Peers(env, new HttpTransport({}, silentLogger));
+  const client = new Peers(env, new HttpPeerTransport({}, silentLogger));
   onTestFinished(() => client.close().then(() => server.stop(0)));
   const call = (method: string, args: readonly unknown[] = [], timeoutMs = 30_000) =>
     client.call({ name: 'owner', address, secret: 'known' }, method, args, timeoutMs).catch((error: unknown) => error);

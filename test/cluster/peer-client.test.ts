@@ -7,7 +7,7 @@ import { expect, onTestFinished, test, vi } from 'vitest';
 import { type Environment, systemEnvironment } from '../../src/api/environment.ts';
 import { silentLogger } from '../../src/api/logger.ts';
 import { listenForPeers } from '../../src/cluster/embedded-rpc-server.ts';
-import { HttpTransport, IDLE_PEER_MS } from '../../src/cluster/http-transport.ts';
+import { HttpPeerTransport, IDLE_PEER_MS } from '../../src/cluster/http-peer-transport.ts';
 import { Peers, PeerUnreachableError } from '../../src/cluster/peer-client.ts';
 import { fromWire, toWire } from '../../src/cluster/peer-encoding.ts';
 import { QueueError } from '../../src/core/errors.ts';
@@ -21,7 +21,7 @@ import { countReachable } from '../support/reachable.ts';
 /** Lets a server listen until the test ends. @returns it as a peer, and a client that can call it */
 async function peerAt(server: Server, env: Environment = manualEnvironment(), scheme = 'http') {
   await once(server.listen(0, '127.0.0.1'), 'listening');
-  const calls = new Peers(env, new HttpTransport({}, silentLogger));
+  const calls = new Peers(env, new HttpPeerTransport({}, silentLogger));
   onTestFinished(() => calls.close().then(() => void server.close()));
   const address = `${scheme}://127.0.0.1:${(server.address() as AddressInfo).port}`;
   return { calls, peer: { name: 'other', address, secret: '' } };
@@ -47,7 +47,10 @@ test('an invalid certificate is logged once, and the next connection uses a rene
   const told: unknown[] = [];
   const tell = (fields: object, message: string) => void told.push([fields, message]);
   let tls: TlsCredentials = {};
-  const calls = new Peers(systemEnvironment(), new HttpTransport(() => tls, { info: tell, warn: tell, error: tell }));
+  const calls = new Peers(
+    systemEnvironment(),
+    new HttpPeerTransport(() => tls, { info: tell, warn: tell, error: tell }),
+  );
   onTestFinished(() => calls.close());
   const call = () => calls.call(peer, 'look', [1], 30_000);
 
@@ -138,7 +141,7 @@ test.each([
 async function embeddedPeer(answerTo: (method: string) => Promise<unknown>) {
   const answer = async (method: string) => ({ body: toWire(await answerTo(method)), unsent: () => {} });
   const { url, close } = await listenForPeers({ present: [], knows: () => true, answer }, '127.0.0.1', 0, () => {});
-  const transport = new HttpTransport({}, silentLogger);
+  const transport = new HttpPeerTransport({}, silentLogger);
   const calls = new Peers(manualEnvironment(), transport);
   onTestFinished(() => calls.close().then(close));
   return { calls, transport, close, peer: { name: 'other', address: url, secret: '' } };

@@ -1,7 +1,7 @@
 /** One shard manager on a database in memory, with a clock that the test moves. */
 import { expect, onTestFinished, test, vi } from 'vitest';
 import { silentLogger } from '../../src/api/logger.ts';
-import { HttpTransport } from '../../src/cluster/http-transport.ts';
+import { HttpPeerTransport } from '../../src/cluster/http-peer-transport.ts';
 import { Peers } from '../../src/cluster/peer-client.ts';
 import { ShardManager } from '../../src/cluster/shard-manager.ts';
 import { ShardMover } from '../../src/cluster/shard-mover.ts';
@@ -21,7 +21,7 @@ async function start(enter = async () => {}) {
   const env = manualEnvironment();
   const onOwnersChanged = vi.fn();
   const manager = new ShardManager({
-    ...{ store, env, log: silentLogger, peers: new Peers(env, new HttpTransport({}, silentLogger)) },
+    ...{ store, env, log: silentLogger, peers: new Peers(env, new HttpPeerTransport({}, silentLogger)) },
     ...IDLE_ENGINE,
     enter,
     onOwnersChanged,

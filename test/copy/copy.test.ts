@@ -10,7 +10,7 @@ import { auditStore } from '../../src/audit/audit.ts';
 import { auditAt } from '../../src/audit/run.ts';
 import { copy as copyCommand } from '../../src/cli/copy.ts';
 import { copyStore, unsealStore } from '../../src/copy/copy.ts';
-import { Seal } from '../../src/copy/seal.ts';
+import { Seal } from '../../src/copy/seal-writer.ts';
 import { COPIED } from '../../src/copy/source-rows.ts';
 import { KNOBS } from '../../src/core/knobs.ts';
 import { shardOf } from '../../src/core/message-keys.ts';

@@ -2,7 +2,7 @@
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { expect, test } from 'vitest';
 import { KNOBS } from '../../src/core/knobs.ts';
-import { WriteWindow } from '../../src/engine/scheduling/write-window.ts';
+import { WriteWindow } from '../../src/engine/writing/write-window.ts';
 
 /** Makes a window that one step has filled, until `commit` resolves. */
 async function fullWindow() {

@@ -18,10 +18,10 @@ function setUp() {
   const begun: string[] = [];
   const keyFor = (id: string, prefixes: readonly string[] | null) => {
     const account = accounts.of({ id, prefixes } as ApiKey);
-    const call = (name: string, { lane = 'normal', bytes = 0, workMs = 0 }: Work = {}) =>
+    const call = (name: string, { urgency = 'normal', bytes = 0, workMs = 0 }: Work = {}) =>
       new Promise<string>((resolve) => {
         scheduler.queue(account, {
-          lane,
+          urgency,
           bytes,
           begin: (refusal) => {
             begun.push(name);
@@ -77,14 +77,14 @@ it('gives a key a longer slice after other work has made it wait', async () => {
 
 it('runs the urgent calls of a key first', async () => {
   const { begun, good } = setUp();
-  await Promise.all([good.call('normal'), good.call('urgent', { lane: 'urgent' })]);
+  await Promise.all([good.call('normal'), good.call('urgent', { urgency: 'urgent' })]);
   expect(begun).toEqual(['urgent', 'normal']);
 });
 
 it('pauses a key after a stall, but serves its urgent calls and other tenants', async () => {
   const { begun, evil, good } = await withActiveTenants();
   evil.stall();
-  const calls = [evil.call('normal'), evil.call('urgent', { lane: 'urgent' }), good.call('other')];
+  const calls = [evil.call('normal'), evil.call('urgent', { urgency: 'urgent' }), good.call('other')];
   expect(await Promise.all(calls)).toEqual(['busy', 'served', 'served']);
   expect(begun.at(-1)).toBe('normal');
 });
@@ -93,13 +93,13 @@ it('finishes a call that has begun, although its key is paused and its window is
   const { evil } = await withActiveTenants();
   evil.stall();
   evil.account.uncommittedBytes.normal = KEY_TIME.windowBytes;
-  expect(await evil.call('next step', { lane: 'begun' })).toBe('served');
+  expect(await evil.call('next step', { urgency: 'begun' })).toBe('served');
 });
 
 it('paces the urgent calls of a paused key by their cost', async () => {
   const { begun, evil, good } = await withActiveTenants();
   evil.stall();
-  const costly = { lane: 'urgent', bytes: 20 * KEY_TIME.bytesPerMs } as const;
+  const costly = { urgency: 'urgent', bytes: 20 * KEY_TIME.bytesPerMs } as const;
   await evil.call('costly', costly);
   await Promise.all([evil.call('paced', costly), good.call('other')]);
   expect(begun.slice(2)).toEqual(['costly', 'other', 'paced']);
@@ -111,7 +111,7 @@ it('holds back a key with a full window until its commits are done, but not its 
   await evil.call('alone');
   await good.call('first');
   const held = evil.call('held');
-  await evil.call('urgent', { lane: 'urgent' });
+  await evil.call('urgent', { urgency: 'urgent' });
   await good.call('other');
   evil.account.uncommittedBytes.normal = 0;
   expect(await held).toBe('served');

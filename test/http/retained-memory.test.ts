@@ -141,7 +141,7 @@ it('pauses no key for the garbage collections during its call', async () => {
         for (const until = performance.now() + gcMs; performance.now() < until;) collect();
         resolve(refusal);
       };
-      scheduler.queue(accounts.of({ id, prefixes: [id] } as unknown as ApiKey), { lane: 'normal', bytes: 0, begin });
+      scheduler.queue(accounts.of({ id, prefixes: [id] } as unknown as ApiKey), { urgency: 'normal', bytes: 0, begin });
     });
   expect([await call('a/'), await call('b/', 250), await call('b/')]).toEqual([null, null, null]);
 });

@@ -3,7 +3,7 @@ import { describe, expect, test } from 'vitest';
 import { KNOBS } from '../../src/core/knobs.ts';
 import { shardOf } from '../../src/core/message-keys.ts';
 import type { Cells, WideTable } from '../../src/storage/cassandra/wide-column.ts';
-import { ACTIVE, JOURNAL, WAKE, wideTableOf } from '../../src/storage/cassandra/wide-tables.ts';
+import { ACTIVE, JOURNAL, TIMER, wideTableOf } from '../../src/storage/cassandra/wide-tables.ts';
 import { fill, namesOf } from '../engine/support/parking.ts';
 import { ackAll } from '../support/queue.ts';
 import { times } from '../support/times.ts';
@@ -47,7 +47,7 @@ const PARTITIONS: readonly (readonly [string, WideTable, (row: Cells) => boolean
   ["a topic's tasks", wideTableOf('task'), ({ topic }) => topic === TOPIC],
   ["a prefix's counts", wideTableOf('prefixCount'), ({ prefix }) => prefix === 'affected/*'],
   ["a shard's active index", ACTIVE, ({ shard }) => shard === SHARD],
-  ["a shard's timers", WAKE, ({ shard }) => shard === SHARD],
+  ["a shard's timers", TIMER, ({ shard }) => shard === SHARD],
 ];
 
 describe.each(Object.keys(EVENTS))('a server %s', (event) => {
@@ -376,7 +376,7 @@ test('a timer fires on time beside many shards whose timers lack a quorum', () =
   return inCluster({ ...CLUSTER, ...parksAll, shards, servers: 1 }, async ({ loop, servers, cassandra }) => {
     const period = Math.floor(cassandra.now() / KNOBS.timerPeriodMs);
     const others = [...Array(shards).keys()].filter((shard) => shard !== shardOf('t', shards));
-    const lost = others.map((shard) => tokenOfRow(WAKE, { shard, period }));
+    const lost = others.map((shard) => tokenOfRow(TIMER, { shard, period }));
     cassandra.data.hasQuorum = (token) => !lost.includes(token);
     servers.running[0]!.process.exit('kill');
     await servers.untilHealthy();

@@ -1,7 +1,7 @@
 /** Programs that embed the queue and live only for seconds must still get their work done, and leave nothing behind. */
 import { expect, test } from 'vitest';
 import type { ClusterQueue } from '../../src/cluster/queue.ts';
-import { JOURNAL, SERVER, WAKE, wideTableOf } from '../../src/storage/cassandra/wide-tables.ts';
+import { JOURNAL, SERVER, TIMER, wideTableOf } from '../../src/storage/cassandra/wide-tables.ts';
 import { namesOf } from '../engine/support/parking.ts';
 import { ackAll } from '../support/queue.ts';
 import { inCluster, ROOMY, type Story } from './story.ts';
@@ -56,7 +56,7 @@ test('daily programs keep up with the timer index', () =>
       await loop.sleep(1_000);
       await servers.direct(async (queue) => ackAll(queue, await queue.lease({ max: 10 })));
     }
-    const periods = data.rowsOf(WAKE).map(({ period }) => (period as number) * HOUR_MS);
+    const periods = data.rowsOf(TIMER).map(({ period }) => (period as number) * HOUR_MS);
     expect(servers.clock - Math.min(...periods)).toBeLessThan(2 * DAY_MS);
   }));
 

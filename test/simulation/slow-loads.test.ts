@@ -8,7 +8,7 @@ import type { Knobs } from '../../src/core/knobs.ts';
 import { Engine } from '../../src/engine/engine.ts';
 import { withReserved } from '../../src/engine/state/read-budget.ts';
 import { Residents } from '../../src/engine/state/residents.ts';
-import { ACTIVE, WAKE } from '../../src/storage/cassandra/wide-tables.ts';
+import { ACTIVE, TIMER } from '../../src/storage/cassandra/wide-tables.ts';
 import { fill, MINUTE, namesOf, work } from '../engine/support/parking.ts';
 import { releaseAll } from '../support/queue.ts';
 import { inCluster, ROOMY } from './story.ts';
@@ -80,7 +80,7 @@ test('`endLeases` does not succeed before a new owner has loaded all leases', ()
     await fill(queue, namesOf('t/', 200));
     expect(await queue.lease({ max: 200, leaseMs: 10 * MINUTE, worker: 'dead' })).toHaveLength(200);
     await servers.stopAll();
-    slowTables.set(WAKE, 1).set(ACTIVE, 1);
+    slowTables.set(TIMER, 1).set(ACTIVE, 1);
     await servers.start(1);
     const next = servers.running[0]!.queue;
     await expect(next.endLeases('dead')).rejects.toMatchObject({ code: 'busy' });

@@ -1,6 +1,6 @@
 /** When all tasks have ended and their retention is over, the tables keep only the checkpoints of their topics. */
 import { expect, test } from 'vitest';
-import { ACTIVE, WAKE, wideTableOf } from '../../src/storage/cassandra/wide-tables.ts';
+import { ACTIVE, TIMER, wideTableOf } from '../../src/storage/cassandra/wide-tables.ts';
 import { namesOf } from '../engine/support/parking.ts';
 import { ackAll } from '../support/queue.ts';
 import { inCluster } from './story.ts';
@@ -8,7 +8,7 @@ import { DAY_MS, RETENTION_MS } from './world/deployment.ts';
 
 test('tasks, message ids, receipts, index entries and empty prefixes leave no rows', () =>
   inCluster({ servers: 1, shards: 2, timeScale: 1_000 }, async ({ queue, loop, servers, data }) => {
-    const tables = [ACTIVE, WAKE, ...(['task', 'delayed', 'message', 'producer'] as const).map(wideTableOf)];
+    const tables = [ACTIVE, TIMER, ...(['task', 'delayed', 'message', 'producer'] as const).map(wideTableOf)];
     const filled = () => tables.filter((table) => data.rowsOf(table).length > 0).map(({ name }) => name);
     const hasPrefix = () => data.rowsOf(wideTableOf('prefix')).some((row) => Object.values(row).includes('tenant/*'));
     await queue.configure('*', { retentionMs: RETENTION_MS, dedupWindowMs: RETENTION_MS });

@@ -19,7 +19,7 @@ import { remoteQueue } from '../connect.ts';
 import { EXIT, usage } from '../failure.ts';
 import { note } from '../output.ts';
 import { type IngestSettings, readIngestSettings } from './settings.ts';
-import { openTable, optional } from './table-writer.ts';
+import { openTable, optional } from './target-table.ts';
 
 export interface IngestFlags extends Flags {
   readonly redrive?: boolean;

@@ -2,8 +2,8 @@
 import { ScanSearch } from 'lucide-preact';
 import { useState } from 'preact/hooks';
 import type { PriorityCursors, TopicCursors } from '../../api/queue.ts';
+import { describeScanner } from '../../core/describe-scanner.ts';
 import { prioritiesOf } from '../../core/priority.ts';
-import { scannerText } from '../../core/scanner-text.ts';
 import type { TopicSettings } from '../../core/settings.ts';
 import { brief, counted, timeOfDay } from '../format.ts';
 import { toTask } from '../route.ts';
@@ -37,7 +37,7 @@ export function Cursors({ cursors, settings }: { readonly cursors: TopicCursors;
       <Icon of={ScanSearch} />
       <span>
         Tasks before ▼ have ended or moved, and new work begins at ▲. A retry or a new priority can move a task, so grey
-        does not mean done. {scannerText(scanner, timeOfDay)}
+        does not mean done. {describeScanner(scanner, timeOfDay)}
       </span>
     </>
   );

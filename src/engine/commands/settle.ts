@@ -21,6 +21,7 @@ import { refusalOf } from '../../core/quota.ts';
 import { OutcomeUnknownError, StoreDamagedError, StoreUnavailableError } from '../../storage/store.ts';
 import { contentBytes, isContentRef, type TaskRow } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
+import { TopicsUnavailableError } from '../loading/unavailable-topics.ts';
 import { whyEnded } from '../queries/watch-leases.ts';
 import { forAll } from '../state/cache-miss.ts';
 import { assertLease, type LeasedRow } from '../state/invariants.ts';
@@ -32,7 +33,6 @@ import { changed, maxRunMsOf, stepBytes, taskBytes } from '../state/task-row.ts'
 import type { Topic } from '../state/topic.ts';
 import { end } from '../state/transitions.ts';
 import { isNotOwner, partlyDone } from '../store-errors.ts';
-import { TopicsUnavailableError } from '../unavailable-topics.ts';
 import { fail, release, releaseFollowers, wasReleasedAsFollower } from './retry.ts';
 
 /**
@@ -112,7 +112,7 @@ export async function settle(engine: Engine, request: SettleRequest): Promise<Se
   return results;
 }
 
-/** Whether a report has failed while its lease may still exist. Such a lease gets extra time (`lease-grace.ts`). */
+/** Whether a report has failed while its lease may still exist. Such a lease gets extra time (`scheduling/lease-grace.ts`). */
 const mayNeedGrace = (answer: SettleItem | undefined): boolean =>
   answer === undefined || (!answer.ok && answer.code !== 'lease-lost');
 

@@ -3,11 +3,11 @@ import type { Environment } from '../../api/environment.ts';
 import type { Store } from '../../storage/store.ts';
 import type { Table } from '../../storage/tables.ts';
 import type { Counters } from '../counters.ts';
-import type { GroupCommit } from '../group-commit.ts';
+import type { TopicsUnavailableError } from '../loading/unavailable-topics.ts';
 import type { TopicScan } from '../queries/topic-scan.ts';
 import type { Scheduler } from '../scheduling/scheduler.ts';
 import type { State } from '../state/state.ts';
-import type { TopicsUnavailableError } from '../unavailable-topics.ts';
+import type { GroupCommit } from '../writing/group-commit.ts';
 
 export interface ParkingContext {
   readonly env: Pick<Environment, 'now' | 'monotonic' | 'timer' | 'isTenantActive'>;

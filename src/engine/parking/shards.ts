@@ -7,7 +7,7 @@
  */
 import { KNOBS } from '../../core/knobs.ts';
 import { within } from '../../core/runtime.ts';
-import type { Loader } from '../loader.ts';
+import type { Loader } from '../loading/loader.ts';
 import { type Topic, TYPICAL_TOPIC_BYTES } from '../state/topic.ts';
 import { activeEntries } from './active-names.ts';
 import type { ParkingContext } from './context.ts';

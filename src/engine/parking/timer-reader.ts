@@ -15,9 +15,9 @@
  */
 import { KNOBS } from '../../core/knobs.ts';
 import { compareTimers, type TimerEntry } from '../../storage/indexes.ts';
+import { TopicsLoadingError, type TopicsUnavailableError } from '../loading/unavailable-topics.ts';
 import { type SystemTimer, TimerQueue } from '../scheduling/timer-queue.ts';
 import type { Topic } from '../state/topic.ts';
-import { TopicsLoadingError, type TopicsUnavailableError } from '../unavailable-topics.ts';
 import type { ParkingContext } from './context.ts';
 import { withAvailableTopics } from './with-topics.ts';
 
@@ -50,7 +50,7 @@ interface ShardTimers {
   skippedAt: number;
   /** When the reader returns to `skippedAt`, in monotonic time. */
   returnAt: number;
-  /** The due timers whose topics are still loading in the background (`slow-loads.ts`). */
+  /** The due timers whose topics are still loading in the background (`loading/slow-loads.ts`). */
   readonly loading: Set<TimerEntry>;
   /**
    * When the latest read of the index began. A resident topic's timer at or before this time counts as fired, even if

@@ -1,8 +1,8 @@
 /** Loads the topics that an index names. One unreadable topic must not hold up the others. */
 import { StoreDamagedError } from '../../storage/store.ts';
+import { TopicsUnavailableError } from '../loading/unavailable-topics.ts';
 import { CacheMiss, forAll } from '../state/cache-miss.ts';
 import type { Topic } from '../state/topic.ts';
-import { TopicsUnavailableError } from '../unavailable-topics.ts';
 import type { ParkingContext } from './context.ts';
 
 /**

@@ -6,14 +6,14 @@ import { QueueError } from '../../core/errors.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { keyOfLease } from '../../core/lease-token.ts';
 import type { TaskRow } from '../../storage/tables.ts';
-import { quarantineDamaged } from '../damaged-topics.ts';
 import type { Engine } from '../engine.ts';
 import { TOPICS_OF_WORKER } from '../history/activity.ts';
+import { quarantineDamaged } from '../loading/damaged-topics.ts';
+import { TopicsUnavailableError } from '../loading/unavailable-topics.ts';
 import { first, type Lease } from '../scheduling/lease-index.ts';
 import { inSteps, largeBytesOf } from '../state/steps.ts';
 import { taskIdOf } from '../state/task-id.ts';
 import { changed } from '../state/task-row.ts';
-import { TopicsUnavailableError } from '../unavailable-topics.ts';
 import { TopK } from '../util/top-k.ts';
 import { mergeWorkers } from './merge-answers.ts';
 

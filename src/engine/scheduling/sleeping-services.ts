@@ -3,7 +3,7 @@
  * scanner repairs lost timers, and it sleeps here too, so it must not depend on a timer that others share.
  */
 import type { Environment } from '../../api/environment.ts';
-import { isOverdue } from '../scanner-messages.ts';
+import { isOverdue } from '../scanner-protocol.ts';
 import type { SystemTimer } from './timer-queue.ts';
 
 interface Sleeper {

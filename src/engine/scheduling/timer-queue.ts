@@ -6,7 +6,7 @@
 import TinyQueue from 'tinyqueue';
 import type { Environment } from '../../api/environment.ts';
 import { KNOBS } from '../../core/knobs.ts';
-import { isOverdue } from '../scanner-messages.ts';
+import { isOverdue } from '../scanner-protocol.ts';
 
 interface Timer<K> {
   readonly at: number;

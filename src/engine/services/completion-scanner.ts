@@ -20,7 +20,7 @@ import {
   StoreUnavailableError,
 } from '../../storage/store.ts';
 import { type CheckpointRow, DELAYED_TIER, isActive, type ScannerRow, type TaskRow } from '../../storage/tables.ts';
-import { isBeforeWakeUp, isOverdue, type Suspect } from '../scanner-messages.ts';
+import { isBeforeWakeUp, isOverdue, type Suspect } from '../scanner-protocol.ts';
 import { openRangesOf } from '../state/open-tasks.ts';
 import { largeBytesAt, stepSize } from '../state/steps.ts';
 import { dueTime, isOpen } from '../state/task-row.ts';

@@ -9,7 +9,7 @@ import { type CheckpointRow, isActive, type KeyOf, shardOfRow } from '../../stor
 import type { Engine } from '../engine.ts';
 import { entryFault, laneOf, skipsLane, waitingDueAt } from '../parking/index-entries.ts';
 import { ignoreDamage, withTopics } from '../parking/with-topics.ts';
-import { isOverdue, type Suspect, type Symptom } from '../scanner-messages.ts';
+import { isOverdue, type Suspect, type Symptom } from '../scanner-protocol.ts';
 import { waitsFor } from '../state/ordered-topics.ts';
 import { dueTime } from '../state/task-row.ts';
 import { areMarksAhead } from '../state/trim-marks.ts';

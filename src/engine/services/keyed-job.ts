@@ -11,7 +11,7 @@ import type { QueueLogger } from '../../api/logger.ts';
 import { backoffMs } from '../../core/backoff.ts';
 import { FairLine, type Place } from '../../core/fair-line.ts';
 import { countOf } from '../../core/json.ts';
-import { isOverdue } from '../scanner-messages.ts';
+import { isOverdue } from '../scanner-protocol.ts';
 import { type SystemTimer, TimerQueue } from '../scheduling/timer-queue.ts';
 import { prefixesOf } from '../state/prefixes.ts';
 import type { Service } from './service.ts';

@@ -9,9 +9,10 @@
 
 import { PartitionUnavailableError, StoreDamagedError } from '../../storage/store.ts';
 import { DELAYED_TIER, type KeyOf, shardOfRow, type TaskRow } from '../../storage/tables.ts';
-import { SCANNER_WORKING_SECONDS } from '../lease-grace.ts';
+import { loadIsolated } from '../loading/unavailable-topics.ts';
 import { ignoreDamage, withTopics } from '../parking/with-topics.ts';
-import { isBeforeWakeUp, isOverdue, type Suspect, type Symptom } from '../scanner-messages.ts';
+import { isBeforeWakeUp, isOverdue, type Suspect, type Symptom } from '../scanner-protocol.ts';
+import { SCANNER_WORKING_SECONDS } from '../scheduling/lease-grace.ts';
 import type { SystemTimer } from '../scheduling/timer-queue.ts';
 import { advanceCursors } from '../state/checkpoints.ts';
 import { invariant } from '../state/invariants.ts';
@@ -19,7 +20,6 @@ import { inSteps, largeBytesAt } from '../state/steps.ts';
 import { dueTime, isOpen } from '../state/task-row.ts';
 import type { Log, Topic } from '../state/topic.ts';
 import { toQueueError } from '../store-errors.ts';
-import { loadIsolated } from '../unavailable-topics.ts';
 import { indexSymptoms } from './index-symptoms.ts';
 import type { KeyedJob } from './keyed-job.ts';
 import { handleDeadline } from './lease-reaper.ts';

@@ -10,7 +10,7 @@ import { QueueError } from '../../core/errors.ts';
 import { formatRuns, parseRuns, type Run } from '../../core/schedule.ts';
 import { type PageRow, pagesOf } from '../../storage/store.ts';
 import { getTask } from '../queries/get-task.ts';
-import { isOverdue } from '../scanner-messages.ts';
+import { isOverdue } from '../scanner-protocol.ts';
 import { changed } from '../state/task-row.ts';
 import type { Rescuer } from './rescuer.ts';
 import type { ServiceContext } from './service.ts';

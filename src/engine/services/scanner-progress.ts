@@ -5,7 +5,7 @@
 import type { ScannerStatus } from '../../api/types.ts';
 import type { ScannerRow } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
-import { NO_REPAIRS, type Repairs, sumOfRepairs } from '../scanner-messages.ts';
+import { NO_REPAIRS, type Repairs, sumOfRepairs } from '../scanner-protocol.ts';
 
 const UNWALKED = {
   ...{ version: 0, afterTopic: '', startedAt: 0, lastStartedAt: null, lastFinishedAt: null },

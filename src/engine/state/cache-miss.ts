@@ -23,14 +23,14 @@ export interface RangeRequest {
 
 /**
  * Asks for the load of a topic. A background job sets `maySkip`, so that it can go on with other topics: a slow load
- * then fails its decision instead of delaying it (`slow-loads.ts`).
+ * then fails its decision instead of delaying it (`loading/slow-loads.ts`).
  */
 export interface TopicRequest {
   readonly topic: string;
   readonly maySkip?: boolean;
 }
 
-/** Waits until the store has written a large payload or result (see `content-write-ahead.ts`). */
+/** Waits until the store has written a large payload or result (see `writing/content-write-ahead.ts`). */
 export interface WriteRequest {
   readonly written: Promise<unknown>;
   /** False: the content belongs to an earlier call. */

@@ -33,7 +33,7 @@ const KEY_PREFIX_SETTINGS = { bytes: 1_500_000, share: 1 / 32 };
  * commit, so it stops while commits fail. If memory is overfull then, the engine refuses to load more topics.
  *
  * Background jobs are refused at `skippable`, which leaves room for calls, up to `needed`. If topics with due work have
- * filled the memory beyond `skippable`, the loads of calls wait, even if commits succeed (`backpressure.ts`).
+ * filled the memory beyond `skippable`, the loads of calls wait, even if commits succeed (`loading/backpressure.ts`).
  */
 const OVERFULL_SHARE = { skippable: 1.25, needed: 1.5 };
 /** The share of the budget from which topics with due work count as a cause. Their prefixes can take six times more. */

@@ -26,7 +26,7 @@ export class ReadBudget {
   readonly pages = new FairSemaphore(KNOBS.readPoolBytes);
   /** The pool for the rows that decisions, services and lists read, and for the topics that decisions load. */
   readonly rows = new FairSemaphore(KNOBS.readPoolBytes);
-  /** The pool for the ids of open tasks, while a topic with many of them loads (`slow-loads.ts`). */
+  /** The pool for the ids of open tasks, while a topic with many of them loads (`loading/slow-loads.ts`). */
   readonly slowLoads = new FairSemaphore(KNOBS.readPoolBytes);
   /** The pool for the open tasks that the load of a topic reads. */
   readonly topics = new FairSemaphore(KNOBS.readPoolBytes);

@@ -18,7 +18,7 @@ import {
   LOST_CONTENT,
   type Task,
 } from '../../storage/tables.ts';
-import { damageIn } from '../damaged-topics.ts';
+import { damageIn } from '../loading/damaged-topics.ts';
 import type { SizedKey } from './cache-miss.ts';
 import type { State } from './state.ts';
 import { isSettled } from './task-row.ts';

@@ -115,11 +115,11 @@ export class Admission {
     else if (this.#isGone) refuse(clientGone());
     else {
       const announced = Number(this.#response.req.headers['content-length']);
-      const lane = hasBegun ? 'begun' : this.#laneOf(Math.max(announced, this.#bodyBytes));
+      const urgency = hasBegun ? 'begun' : this.#urgencyOf(Math.max(announced, this.#bodyBytes));
       const bytes = this.#bodyBytes > 0 ? 0 : announced || 0;
       // Resumes through a promise, so that `proceed` runs in the request's asynchronous context, which traces need.
       void new Promise<Error | null>((begin) => {
-        const leave = keyScheduler.queue(this.#account, { lane, bytes, begin });
+        const leave = keyScheduler.queue(this.#account, { urgency, bytes, begin });
         this.#dequeue = () => leave() && begin(clientGone());
       })
         .then((refusal) => {
@@ -358,13 +358,13 @@ export class Admission {
     this.#releaseIfOver();
   }
 
-  #laneOf(bodyBytes: number): 'urgent' | 'normal' {
+  #urgencyOf(bodyBytes: number): 'urgent' | 'normal' {
     return this.#budget === 'settle' && bodyBytes <= URGENT_BYTES ? 'urgent' : 'normal';
   }
 
   #setUncommitted(bytes: number): void {
-    const lane = this.#laneOf(this.#bodyBytes);
-    this.#account.uncommittedBytes[lane] += bytes - this.#uncommittedBytes;
+    const urgency = this.#urgencyOf(this.#bodyBytes);
+    this.#account.uncommittedBytes[urgency] += bytes - this.#uncommittedBytes;
     this.#uncommittedBytes = bytes;
   }
 

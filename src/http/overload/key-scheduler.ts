@@ -10,7 +10,7 @@
  * - **Pauses.** The server cannot interrupt a call, so a long call stalls all keys. The scheduler pauses a tenant that
  *   causes too many stalls while another tenant is active.
  * - **Pacing.** A paused key may still make *urgent* calls, which keep leases alive. Its other calls are refused. Even
- *   a refusal costs time. So each kind of call waits in its own queue (`LANES`). After each call of a paused key, that
+ *   a refusal costs time. So each kind of call waits in its own queue (`URGENCIES`). After each call of a paused key, that
  *   queue waits for a multiple of the time that the call took.
  * - **Window.** Commits run in order, so a key's large writes would delay all later calls on a slow store. While
  *   another tenant is active, a tenant's calls wait once it has `KEY_TIME.windowBytes` uncommitted. Urgent and other
@@ -50,25 +50,25 @@ const EVENT_LOOP = { soon: setImmediate, monotonic: () => performance.now() };
  * - `urgent`: calls that keep leases alive. They run even while their key is paused.
  * - `normal`: all other calls. They are refused while their key is paused.
  */
-const LANES = ['begun', 'urgent', 'normal'] as const;
-type LaneName = (typeof LANES)[number];
+const URGENCIES = ['begun', 'urgent', 'normal'] as const;
+type Urgency = (typeof URGENCIES)[number];
 
 interface Call {
-  readonly lane: LaneName;
+  readonly urgency: Urgency;
   /** The announced size of the body. The server must read and discard these bytes even if it refuses the call. */
   readonly bytes: number;
   /** Runs the call, or refuses it with the given error. */
   readonly begin: (refusal: QueueError | null) => void;
 }
 
-interface Lane {
+interface CallQueue {
   /** When each waiting call was queued, the oldest call first. */
   readonly calls: Map<Call, number>;
   /** While the key is paused, no call in this queue starts before this time. */
   restsUntil: number;
 }
 
-interface KeyState extends Readonly<Record<LaneName, Lane>> {
+interface KeyState extends Readonly<Record<Urgency, CallQueue>> {
   lastCallAt: number;
   /** The number of scheduler rounds that the key must still skip, so that another tenant's call can finish. */
   skips: number;
@@ -122,7 +122,7 @@ export class KeyScheduler {
    */
   queue(account: Account, call: Call): () => boolean {
     const key = this.#keys.get(account) ?? newKey();
-    const { calls } = key[call.lane];
+    const { calls } = key[call.urgency];
     key.lastCallAt = performance.now();
     if (account.key?.prefixes) this.#lastTenantCallAt = key.lastCallAt;
     calls.set(call, key.lastCallAt);
@@ -140,7 +140,7 @@ export class KeyScheduler {
    */
   async resume(account: Account, isRead = false): Promise<void> {
     if (!this.#isOtherTenantActive(account, performance.now())) return;
-    await new Promise((begin) => this.queue(account, { lane: 'begun', bytes: 0, begin }));
+    await new Promise((begin) => this.queue(account, { urgency: 'begun', bytes: 0, begin }));
     if (isRead) this.#checkQuery(account);
   }
 
@@ -262,11 +262,11 @@ export class KeyScheduler {
   }
 
   /** Whether the oldest call in one of a key's queues may start now. */
-  #mayBegin(account: Account, key: KeyState, lane: LaneName, now: number): boolean {
-    if (key[lane].calls.size === 0) return false;
-    if (lane === 'begun') return true;
-    if (pauseOf(key, now) > 0) return isRested(key[lane], now);
-    return account.uncommittedBytes[lane] < KEY_TIME.windowBytes || !this.#isOtherTenantActive(account, now);
+  #mayBegin(account: Account, key: KeyState, urgency: Urgency, now: number): boolean {
+    if (key[urgency].calls.size === 0) return false;
+    if (urgency === 'begun') return true;
+    if (pauseOf(key, now) > 0) return isRested(key[urgency], now);
+    return account.uncommittedBytes[urgency] < KEY_TIME.windowBytes || !this.#isOtherTenantActive(account, now);
   }
 
   async #run(): Promise<void> {
@@ -304,7 +304,7 @@ export class KeyScheduler {
     while ((served === 0 || performance.now() < until) && (await this.#runNext(account, key))) served++;
     const endedAt = threadTime();
     key.saved = { ms: Math.max(0, savedMs - (endedAt - begunAt)), at: endedAt };
-    if (LANES.every((lane) => key[lane].calls.size === 0)) this.#backlogged.delete(account);
+    if (URGENCIES.every((urgency) => key[urgency].calls.size === 0)) this.#backlogged.delete(account);
     else if (served > 0 && key.saved.ms < KEY_TIME.sliceMs && this.#isOtherTenantActive(account, until))
       key.skips = TURNS_OF_A_CALL;
     return served > 0;
@@ -313,14 +313,14 @@ export class KeyScheduler {
   /** Runs or refuses the key's next call, and charges the key for it. Returns false if no call may start now. */
   async #runNext(account: Account, key: KeyState): Promise<boolean> {
     const begunAt = performance.now();
-    const name = LANES.find((lane) => this.#mayBegin(account, key, lane, begunAt));
+    const name = URGENCIES.find((urgency) => this.#mayBegin(account, key, urgency, begunAt));
     if (name === undefined) return false;
-    const lane = key[name];
-    const call = lane.calls.keys().next().value!;
+    const queue = key[name];
+    const call = queue.calls.keys().next().value!;
     const pauseMs = pauseOf(key, begunAt);
     const isPaused = pauseMs > 0;
     const isRefused = isPaused && name === 'normal';
-    lane.calls.delete(call);
+    queue.calls.delete(call);
     if (isRefused) this.#onRefusal();
     const costMs = await this.#chargeUntilWait(account, () => call.begin(isRefused ? pausedError(pauseMs) : null));
     if (isPaused) {
@@ -328,7 +328,7 @@ export class KeyScheduler {
       // Throttles the paused key: the next call in this queue waits `restMs`. That wait counts from the end of the
       // previous wait, or from `TICK_MS` before this call if that is later. The scheduler may wake only once per tick,
       // so a wait of 1 ms that counted from now would allow only one call per tick.
-      lane.restsUntil = Math.max(lane.restsUntil, begunAt - TICK_MS) + Math.min(restMs, KEY_TIME.longestRestMs);
+      queue.restsUntil = Math.max(queue.restsUntil, begunAt - TICK_MS) + Math.min(restMs, KEY_TIME.longestRestMs);
     }
     return true;
   }
@@ -351,9 +351,9 @@ export class KeyScheduler {
 /** A clock in milliseconds that stands still while this thread waits for a processor. */
 const threadTime = (): number => performance.now() - runQueueMs();
 
-const newLane = (): Lane => ({ calls: new Map(), restsUntil: 0 });
+const newCallQueue = (): CallQueue => ({ calls: new Map(), restsUntil: 0 });
 const newKey = (): KeyState => ({
-  ...{ begun: newLane(), urgent: newLane(), normal: newLane() },
+  ...{ begun: newCallQueue(), urgent: newCallQueue(), normal: newCallQueue() },
   ...{ lastCallAt: 0, skips: 0, saved: { ms: 0, at: threadTime() }, paidAt: 0 },
 });
 
@@ -364,9 +364,9 @@ const pauseOf = ({ paidAt }: KeyState, now: number): number => paidAt - KEY_TIME
  * Whether the oldest call in a queue of a paused key has waited long enough. A call that will be refused also waits
  * `refusalDelayMs`, so that its client cannot retry in a busy loop.
  */
-function isRested({ calls, restsUntil }: Lane, now: number): boolean {
-  for (const [{ lane }, queuedAt] of calls) {
-    return now >= restsUntil && (lane === 'urgent' || now - queuedAt >= KEY_TIME.refusalDelayMs);
+function isRested({ calls, restsUntil }: CallQueue, now: number): boolean {
+  for (const [{ urgency }, queuedAt] of calls) {
+    return now >= restsUntil && (urgency === 'urgent' || now - queuedAt >= KEY_TIME.refusalDelayMs);
   }
   return false;
 }

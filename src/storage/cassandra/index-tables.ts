@@ -2,7 +2,7 @@
  * The index tables hold the active index and the timer index (`../indexes.ts`) on Cassandra. Their rows are written
  * from the journal record that holds the checkpoint, with the same timestamp.
  *
- * The table `wake` is read like a queue, so the tombstones of single deletions would pile up at its front. Its rows are
+ * The table `timer` is read like a queue, so the tombstones of single deletions would pile up at its front. Its rows are
  * therefore never deleted one by one. A partition holds one hour of a shard, and is dropped when the shard's
  * `timersFrom` has passed it.
  *
@@ -30,7 +30,7 @@ import type { ReadBreaker } from './read-breaker.ts';
 import type { ReadScheduler } from './read-scheduler.ts';
 import type { IndexWrite } from './record.ts';
 import type { Cells, Connection, Mutation } from './wide-column.ts';
-import { ACTIVE, GRACE_S, WAKE } from './wide-tables.ts';
+import { ACTIVE, GRACE_S, TIMER } from './wide-tables.ts';
 
 /** The `listedAt` of a deletion marker: an expiring row that is written instead of a tombstone. */
 const MARKER = -1;
@@ -61,7 +61,7 @@ export function rewrites(log: CheckpointRow, time: number): IndexWrite[] {
   return [...entryWrites(null, log, time), ...others.flatMap((lane) => entryWrites({ ...log, lane }, null, time))];
 }
 
-/** Returns a deletion for each partition of `wake` that lies entirely before the shard's new `timersFrom`. */
+/** Returns a deletion for each partition of `timer` that lies entirely before the shard's new `timersFrom`. */
 export function passedWrites(before: PrefixCountRow | null, after: PrefixCountRow | null, time: number): IndexWrite[] {
   if (before?.timersFrom == null || after?.timersFrom == null) return [];
   const first = periodOf(before.timersFrom);
@@ -111,7 +111,7 @@ export class IndexTables {
   /** Reads timers of one partition. The last page of a partition leads to the next partition. */
   async timers(shard: number, { timerAt, topic }: TimerEntry, limit: number): Promise<TimerPage> {
     const period = periodOf(timerAt);
-    const query = { table: WAKE, key: { shard, period }, from: [timerAt, topic], isInclusive: true, limit };
+    const query = { table: TIMER, key: { shard, period }, from: [timerAt, topic], isInclusive: true, limit };
     const rows = await this.#breaker.readRange({ ...query, columns: ['timerAt', 'topic'] });
     const { entries, next } = timerPage(rows as unknown as readonly TimerEntry[], limit);
     return { entries, next: next ?? { timerAt: (period + 1) * KNOBS.timerPeriodMs, topic: '' } };
@@ -137,7 +137,7 @@ export class IndexTables {
   async #hasTimer(shard: number, { topic, timerAt }: CheckpointRow): Promise<boolean> {
     if (timerAt === null) return true;
     const key = { shard, period: periodOf(timerAt), timerAt, topic };
-    return (await this.#breaker.read({ table: WAKE, key })).length > 0;
+    return (await this.#breaker.read({ table: TIMER, key })).length > 0;
   }
 
   /** Writes one index entry as part of a batch. It waits only for the batch of the entry's own partition. */
@@ -163,9 +163,9 @@ function mutationOf(kind: IndexWrite['kind'], cells: Cells, time: number): Mutat
         return { kind: 'delete', table: ACTIVE, key: cells, time };
       return { kind: 'put', table: ACTIVE, cells: { ...cells, listedAt: MARKER }, time, ttlS: GRACE_S };
     case 'timer':
-      return { kind: 'put', table: WAKE, cells: { shard, period: periodOf(timerAt), timerAt, topic: topic! }, time };
+      return { kind: 'put', table: TIMER, cells: { shard, period: periodOf(timerAt), timerAt, topic: topic! }, time };
     case 'passed':
-      return { kind: 'delete', table: WAKE, key: { shard, period }, time };
+      return { kind: 'delete', table: TIMER, key: { shard, period }, time };
   }
 }
 

@@ -12,7 +12,7 @@ import pMap from 'p-map';
 import { FairSemaphore } from '../../core/fair-semaphore.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { afterName } from '../../core/names.ts';
-import { piecesOf } from '../pieces.ts';
+import { chunksOf } from '../chunks.ts';
 import { StoreUnavailableError, type TrimmedRange } from '../store.ts';
 import { expires, type Table } from '../tables.ts';
 import { maxUnwrittenBytes } from './buffer-limits.ts';
@@ -142,7 +142,7 @@ export class TableWriter {
    * @param key the key of the task
    */
   async writePart(table: Table, key: object, name: string, content: string, time: number): Promise<void> {
-    const chunks = [...piecesOf(content, KNOBS.chunkCharacters)].map((payload, index): Mutation => {
+    const chunks = [...chunksOf(content, KNOBS.chunkCharacters)].map((payload, index): Mutation => {
       const cells = { ...primaryKeyOf(table, key), part: `${name}/${String(index).padStart(4, '0')}`, payload };
       return { kind: 'put', table: wideTableOf(table), cells, time };
     });

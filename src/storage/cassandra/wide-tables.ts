@@ -15,7 +15,7 @@ type ColumnDefinition = WideTable['columns'][number];
 const PART: ColumnDefinition = [
   'part',
   'text',
-  'Empty, or "NAME/N": then payload is piece N of the large value "@NAME".',
+  'Empty, or "NAME/N": then payload is chunk N of the large value "@NAME".',
 ];
 const ONE_PARTITION: ColumnDefinition = ['part', 'text', 'Always "all": the table is one partition.'];
 
@@ -65,8 +65,8 @@ export const ACTIVE: WideTable = {
   clustering: ['topic', 'tier'],
 };
 
-export const WAKE: WideTable = {
-  name: 'wake',
+export const TIMER: WideTable = {
+  name: 'timer',
   about:
     'The timer index: when the owner must load which topic. The owner reads it forwards, and drops whole partitions behind it.',
   columns: [
@@ -149,7 +149,7 @@ const OF_ENGINE = new Map(
 /** The wide table that stores the rows of one of the engine's tables. */
 export const wideTableOf = (table: Table): WideTable => OF_ENGINE.get(table === 'topic' ? 'checkpoint' : table)!;
 
-export const WIDE_TABLES: readonly WideTable[] = [...OF_ENGINE.values(), ACTIVE, WAKE, SHARD, SERVER, META, JOURNAL];
+export const WIDE_TABLES: readonly WideTable[] = [...OF_ENGINE.values(), ACTIVE, TIMER, SHARD, SERVER, META, JOURNAL];
 
 const LONG_COLUMNS: readonly string[] = [...CONTENTS, 'metadata', 'history', 'reason', 'messageId'];
 const headColumnsOf = (table: Table): readonly string[] =>

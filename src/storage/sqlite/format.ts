@@ -51,20 +51,20 @@ export const SQL_TABLES: readonly TableDefinition[] = [
     options: 'STRICT',
   },
   {
-    name: 'piece',
-    about: 'Pieces of very large values. The server writes them one by one, before the commit that refers to them.',
+    name: 'chunk',
+    about: 'Chunks of very large values. The server writes them one by one, before the commit that refers to them.',
     columns: [
       ['name', 'TEXT NOT NULL', '"@" and a random id. content.value holds this name instead of the value.'],
-      ['number', 'INTEGER NOT NULL', 'The position of the piece in the value.'],
-      ['value', 'ANY NOT NULL', 'The text or bytes of the piece.'],
+      ['number', 'INTEGER NOT NULL', 'The position of the chunk in the value.'],
+      ['value', 'ANY NOT NULL', 'The text or bytes of the chunk.'],
     ],
     key: 'name, number',
     options: 'STRICT',
   },
   {
     name: 'loose',
-    about: 'Values in the table piece that no commit refers to yet. The server deletes them if none follows.',
-    columns: [['name', 'TEXT', 'As in the table piece.']],
+    about: 'Values in the table chunk that no commit refers to yet. The server deletes them if none follows.',
+    columns: [['name', 'TEXT', 'As in the table chunk.']],
     key: 'name',
     options: 'STRICT, WITHOUT ROWID',
   },
@@ -85,12 +85,12 @@ export const INDEXES_AND_TRIGGERS: readonly (readonly [about: string, statement:
   ],
   ['Receipts of producers by their end, for their deletion.', 'CREATE INDEX producer_end ON producer (keep_until)'],
   [
-    'Deletes the pieces of a deleted value.',
-    'CREATE TRIGGER content_deleted AFTER DELETE ON content BEGIN DELETE FROM piece WHERE name = old.value; END',
+    'Deletes the chunks of a deleted value.',
+    'CREATE TRIGGER content_deleted AFTER DELETE ON content BEGIN DELETE FROM chunk WHERE name = old.value; END',
   ],
   [
-    'Deletes the pieces of a replaced value.',
-    'CREATE TRIGGER content_replaced AFTER UPDATE OF value ON content BEGIN DELETE FROM piece WHERE name = old.value; END',
+    'Deletes the chunks of a replaced value.',
+    'CREATE TRIGGER content_replaced AFTER UPDATE OF value ON content BEGIN DELETE FROM chunk WHERE name = old.value; END',
   ],
 ];
 

@@ -1,6 +1,6 @@
 /**
  * Large content is a payload or result that would block the process if one transaction wrote it. So the driver writes
- * it before its commit, in chunks («pieces») of one transaction each. Chunks are «loose» until a commit refers to them.
+ * it before its commit, in chunks of one transaction each. Chunks are «loose» until a commit refers to them.
  *
  *     written ──▶ loose ──a row of `content` names it──▶ in use ──that row is deleted──▶ deleted by a trigger
  *                   └──no commit names it, or the process dies──▶ deleted by `sweep`
@@ -8,47 +8,47 @@
 import { randomUUID } from 'node:crypto';
 import { isDeepStrictEqual } from 'node:util';
 import type { Database, Statement } from 'better-sqlite3';
-import { piecesOf } from '../pieces.ts';
+import { chunksOf } from '../chunks.ts';
 import type { Change, WriteAhead } from '../store.ts';
 import { type Content, type ContentRow, LOST_CONTENT } from '../tables.ts';
 import type { Writes } from './space.ts';
 
 /** The length of one chunk. Writing one blocks the process for about 3 ms. Shorter content is not chunked. */
-const PIECE_LENGTH = 256 * 1024;
+const CHUNK_LENGTH = 256 * 1024;
 
 interface Ahead {
   readonly content: Content;
   isWritten: boolean;
 }
 
-const isLarge = ({ table, after }: Change): boolean => table === 'content' && (after?.value.length ?? 0) > PIECE_LENGTH;
+const isLarge = ({ table, after }: Change): boolean => table === 'content' && (after?.value.length ?? 0) > CHUNK_LENGTH;
 
-/** Whether a value is a reference to chunks in the table `piece`. JSON text never begins with `@`. */
+/** Whether a value is a reference to chunks in the table `chunk`. JSON text never begins with `@`. */
 const isName = (value: Content): value is string => typeof value === 'string' && value.startsWith('@');
 
 export class LargeContent {
   readonly #writes: Writes;
   /** Pre-written content that a commit may still refer to, by the name of its chunks. */
   readonly #ahead = new Map<string, Ahead>();
-  readonly #addPiece: (name: string, index: number, piece: Content) => void;
-  readonly #deletePieces: (name: string) => void;
-  readonly #pieces: Statement<[string], Content>;
+  readonly #addChunk: (name: string, index: number, chunk: Content) => void;
+  readonly #deleteChunks: (name: string) => void;
+  readonly #chunks: Statement<[string], Content>;
   readonly #loose: Statement<[], string>;
   readonly #unmarkLoose: Statement;
 
   constructor(db: Database, writes: Writes) {
     this.#writes = writes;
-    this.#pieces = db.prepare<[string], Content>('SELECT value FROM piece WHERE name = ? ORDER BY number').pluck();
+    this.#chunks = db.prepare<[string], Content>('SELECT value FROM chunk WHERE name = ? ORDER BY number').pluck();
     this.#loose = db.prepare<[], string>('SELECT name FROM loose').pluck();
     this.#unmarkLoose = db.prepare('DELETE FROM loose WHERE name = ?');
     const markLoose = db.prepare('INSERT OR IGNORE INTO loose (name) VALUES (?)');
-    const insert = db.prepare('INSERT INTO piece (name, number, value) VALUES (?, ?, ?)');
-    const remove = db.prepare('DELETE FROM piece WHERE name = ?');
-    this.#addPiece = db.transaction((name: string, index: number, piece: Content) => {
+    const insert = db.prepare('INSERT INTO chunk (name, number, value) VALUES (?, ?, ?)');
+    const remove = db.prepare('DELETE FROM chunk WHERE name = ?');
+    this.#addChunk = db.transaction((name: string, index: number, chunk: Content) => {
       markLoose.run(name);
-      insert.run(name, index, piece);
+      insert.run(name, index, chunk);
     });
-    this.#deletePieces = db.transaction((name: string) => {
+    this.#deleteChunks = db.transaction((name: string) => {
       remove.run(name);
       this.#unmarkLoose.run(name);
     });
@@ -73,8 +73,8 @@ export class LargeContent {
       this.#ahead.set(name, ahead);
       try {
         let index = 0;
-        for (const piece of piecesOf(content, PIECE_LENGTH)) {
-          await this.#writes.whenIdle(() => this.#addPiece(name, index++, piece));
+        for (const chunk of chunksOf(content, CHUNK_LENGTH)) {
+          await this.#writes.whenIdle(() => this.#addChunk(name, index++, chunk));
         }
         ahead.isWritten = true;
       } catch (error) {
@@ -103,12 +103,12 @@ export class LargeContent {
   /** Replaces a reference to chunks with the joined value, or with `LOST_CONTENT`. */
   whole(row: ContentRow): ContentRow {
     if (!isName(row.value)) return row;
-    const pieces = this.#pieces.all(row.value);
+    const chunks = this.#chunks.all(row.value);
     // The name ends with the length. Without this check, a lost chunk would silently shorten the value.
-    const isWhole = row.value.endsWith(`.${pieces.reduce((sum, piece) => sum + piece.length, 0)}`);
+    const isWhole = row.value.endsWith(`.${chunks.reduce((sum, chunk) => sum + chunk.length, 0)}`);
     if (!isWhole) return { ...row, value: LOST_CONTENT };
-    if (typeof pieces[0] === 'string') return { ...row, value: pieces.join('') };
-    const { buffer, byteOffset, length } = Buffer.concat(pieces as Uint8Array[]);
+    if (typeof chunks[0] === 'string') return { ...row, value: chunks.join('') };
+    const { buffer, byteOffset, length } = Buffer.concat(chunks as Uint8Array[]);
     return { ...row, value: new Uint8Array(buffer, byteOffset, length) };
   }
 
@@ -116,6 +116,6 @@ export class LargeContent {
   async sweep(): Promise<void> {
     // Lists the unused chunks once. They stay unused during the awaits, because a commit uses only names in `#ahead`.
     const names = this.#loose.all().filter((name) => !this.#ahead.has(name));
-    for (const name of names) await this.#writes.whenIdle(() => this.#deletePieces(name));
+    for (const name of names) await this.#writes.whenIdle(() => this.#deleteChunks(name));
   }
 }

@@ -3,7 +3,7 @@ import { Agent } from 'undici';
 import { expect, onTestFinished } from 'vitest';
 import { systemEnvironment } from '../../../src/api/environment.ts';
 import { silentLogger } from '../../../src/api/logger.ts';
-import { HttpTransport } from '../../../src/cluster/http-transport.ts';
+import { HttpPeerTransport } from '../../../src/cluster/http-peer-transport.ts';
 import { type PeerRequest, type PeerResponse, PeerUnreachableError } from '../../../src/cluster/peer-client.ts';
 import { ClusterQueue } from '../../../src/cluster/queue.ts';
 import { ROLES } from '../../../src/core/api-key.ts';
@@ -98,7 +98,7 @@ export async function startServers(count: number, options: ServerOptions = {}) {
 }
 
 /** A transport on which a connection can break while its request is still on the way. */
-class LateTransport extends HttpTransport {
+class LateTransport extends HttpPeerTransport {
   #onSend: { readonly method: string; take(request: PeerRequest): void } | null = null;
 
   /** Fails the next request of this method. @returns a function that delivers that request after all */
@@ -116,7 +116,7 @@ class LateTransport extends HttpTransport {
   }
 }
 
-export function startQueue(database: WideColumnDatabase, transport = new HttpTransport({}, silentLogger)) {
+export function startQueue(database: WideColumnDatabase, transport = new HttpPeerTransport({}, silentLogger)) {
   const connection = { database, runtime: systemRuntime, log: silentLogger };
   const open = () => startKeyspace(connection, { shards: SHARDS, consistency: 'global', isNew: true });
   const env = { ...systemEnvironment(), soon: setImmediate };
@@ -139,5 +139,5 @@ export function startOnManualClock(env: ManualEnvironment & { soon: typeof setIm
   const readClocks = async () => [{ theirs: env.now(), sentAt: env.monotonic(), answeredAt: env.monotonic() }];
   const connection = { database: { ...direct, readClocks }, runtime: { ...env, wall: env.now }, log: silentLogger };
   const open = () => startKeyspace(connection, { shards: 2, consistency: 'global', isNew: true });
-  return ClusterQueue.start(open, { env, log: silentLogger, transport: new HttpTransport({}, silentLogger) });
+  return ClusterQueue.start(open, { env, log: silentLogger, transport: new HttpPeerTransport({}, silentLogger) });
 }

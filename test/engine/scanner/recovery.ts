@@ -2,7 +2,7 @@
 import { expect, onTestFinished, vi } from 'vitest';
 import type { Queue } from '../../../src/api/queue.ts';
 import { auditAt } from '../../../src/audit/run.ts';
-import { NO_REPAIRS, type Repairs } from '../../../src/engine/scanner-messages.ts';
+import { NO_REPAIRS, type Repairs } from '../../../src/engine/scanner-protocol.ts';
 import { LeaseWaiters } from '../../../src/engine/scheduling/lease-waiters.ts';
 import { ReadyTopics } from '../../../src/engine/scheduling/ready-topics.ts';
 import { TimerQueue } from '../../../src/engine/scheduling/timer-queue.ts';

@@ -1,6 +1,6 @@
 import { expect, test, vi } from 'vitest';
 import { Feeder } from '../../../src/engine/parking/feeder.ts';
-import { NO_REPAIRS } from '../../../src/engine/scanner-messages.ts';
+import { NO_REPAIRS } from '../../../src/engine/scanner-protocol.ts';
 import { Scheduler } from '../../../src/engine/scheduling/scheduler.ts';
 import { TimerQueue } from '../../../src/engine/scheduling/timer-queue.ts';
 import { IsolatingJob } from '../../../src/engine/services/isolating-job.ts';

@@ -14,7 +14,7 @@ import {
 } from '../../../src/storage/cassandra/partition-layout.ts';
 import { fromRecord, shardOfWrite, type Write } from '../../../src/storage/cassandra/record.ts';
 import type { Cells, ConditionalMutation } from '../../../src/storage/cassandra/wide-column.ts';
-import { ACTIVE, JOURNAL, SHARD, WAKE, wideTableOf } from '../../../src/storage/cassandra/wide-tables.ts';
+import { ACTIVE, JOURNAL, SHARD, TIMER, wideTableOf } from '../../../src/storage/cassandra/wide-tables.ts';
 import { MemoryTables } from '../../../src/storage/memory.ts';
 import type { Change, TrimmedRange } from '../../../src/storage/store.ts';
 import { type CheckpointRow, expires, type Table, type TaskRow } from '../../../src/storage/tables.ts';
@@ -136,7 +136,7 @@ export class Ledger {
         .filter(({ listedAt }) => listedAt !== -1)
         .map(({ topic, tier, lane }) => `${topic}/${tier}/${lane}`),
     );
-    const timers = new Set(database.rowsOf(WAKE).map(({ topic, timerAt }) => `${topic}/${timerAt}`));
+    const timers = new Set(database.rowsOf(TIMER).map(({ topic, timerAt }) => `${topic}/${timerAt}`));
     for (const { topic, tier, lane, timerAt } of this.tables.page(
       'checkpoint',
       null,

@@ -1,4 +1,4 @@
-/** Very large content goes into the file in pieces, ahead of its commit. */
+/** Very large content goes into the file in chunks, ahead of its commit. */
 import { randomBytes } from 'node:crypto';
 import { expect, test } from 'vitest';
 import { ackAll, testQueue } from '../../support/queue.ts';
@@ -43,7 +43,7 @@ test('a large task that fills the store is accepted', async () => {
   await expect(queue.enqueue('t', { payload: 1 })).rejects.toMatchObject({ code: 'store-full' });
 });
 
-test('pieces keep every character, and are deleted when their content is replaced or trimmed', async () => {
+test('chunks keep every character, and are deleted when their content is replaced or trimmed', async () => {
   const path = tempFile();
   const it = await testQueue({ path });
   await it.queue.configure('t', { retentionMs: 300_000 });
@@ -52,17 +52,17 @@ test('pieces keep every character, and are deleted when their content is replace
   await it.queue.enqueue('t', { payload: randomBytes(MIB), messageId: 'm' });
   await it.queue.enqueue('t', { payload: text, messageId: 'm', onDuplicate: 'replace' });
   await it.queue.stop();
-  expect(countIn(path, 'piece')).toBe(2);
+  expect(countIn(path, 'chunk')).toBe(2);
   const queue = await it.restart();
   const tasks = await queue.lease();
   expect(tasks[0]!.payload === text).toBe(true);
   await ackAll(queue, tasks);
   await it.env.advance(700_000);
   await queue.stop();
-  expect(countIn(path, 'piece')).toBe(0);
+  expect(countIn(path, 'chunk')).toBe(0);
 });
 
-test('pieces that no commit names are deleted after a restart, and all others stay', async () => {
+test('chunks that no commit names are deleted after a restart, and all others stay', async () => {
   const path = tempFile();
   const rowOf = (topic: string) =>
     ({ topic, uid: common.uid, name: 'payload', version: 1, value: `"${topic.repeat(300_000)}"` }) as const;
@@ -72,15 +72,15 @@ test('pieces that no commit names are deleted after a restart, and all others st
   await store.file!.reclaim();
   await store.commit([kept], []);
   await store.close();
-  expect(countIn(path, 'piece')).toBe(4);
+  expect(countIn(path, 'chunk')).toBe(4);
   const again = opened(path);
   await again.file!.reclaim();
   expect((await again.read('content', [rowOf('a')]))[0]!.value === rowOf('a').value).toBe(true);
   await again.close();
-  expect(countIn(path, 'piece')).toBe(2);
+  expect(countIn(path, 'chunk')).toBe(2);
 });
 
-test('pieces that no commit names are deleted once their write is released', async () => {
+test('chunks that no commit names are deleted once their write is released', async () => {
   const path = tempFile();
   const row = { topic: 't', uid: common.uid, name: 'payload', version: 1, value: randomBytes(MIB) };
   const store = opened(path);
@@ -89,5 +89,5 @@ test('pieces that no commit names are deleted once their write is released', asy
   ahead.release();
   await store.file!.reclaim();
   await store.close();
-  expect(countIn(path, 'piece')).toBe(0);
+  expect(countIn(path, 'chunk')).toBe(0);
 });

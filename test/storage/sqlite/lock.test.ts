@@ -6,7 +6,7 @@ import { createInterface } from 'node:readline';
 import { fileURLToPath } from 'node:url';
 import Database from 'better-sqlite3';
 import { expect, it, onTestFinished, vi } from 'vitest';
-import { stageSqliteStore } from '../../../src/storage/sqlite/replace.ts';
+import { stageSqliteStore } from '../../../src/storage/sqlite/replace-file.ts';
 import { SqliteStore } from '../../../src/storage/sqlite/store.ts';
 import { tempDir, tempFile } from '../../support/temp.ts';
 import { idsOf } from './fill.ts';

@@ -64,7 +64,7 @@ const OPTIONS: Readonly<Record<string, Options>> = {
     0,
     'Leveled compaction: partitions are read in ranges. No grace: tombstones go at once. The owner deletes an entry that comes back when it meets it.',
   ],
-  wake: [
+  timer: [
     PURGING,
     0,
     'Leveled compaction: partitions are read in ranges, and dropped whole. No grace: nobody reads a partition that comes back.',

@@ -8,7 +8,7 @@ import { throttledWarnings } from '../../../../src/core/throttled-warnings.ts';
 import type { AuditableStore } from '../../../../src/storage/auditable-store.ts';
 import { type Keyspace, startKeyspace } from '../../../../src/storage/cassandra/keyspace.ts';
 import { takeKeyspace } from '../../../../src/storage/cassandra/open-store.ts';
-import { ACTIVE, JOURNAL, SERVER, WAKE, wideTableOf } from '../../../../src/storage/cassandra/wide-tables.ts';
+import { ACTIVE, JOURNAL, SERVER, TIMER, wideTableOf } from '../../../../src/storage/cassandra/wide-tables.ts';
 import { MemoryStore } from '../../../../src/storage/memory.ts';
 import { auditStore as auditTables } from '../../../engine/support/audit.ts';
 import type { AnyCall, UnansweredRpc, UnseenLease } from '../../history.ts';
@@ -241,7 +241,7 @@ export class KeyspaceDeployment implements Deployment {
     const journals = new Set(data.rowsOf(JOURNAL).map(({ server }) => server));
     const kinds = {
       'the timer index has a partition that its reader has passed': data
-        .rowsOf(WAKE)
+        .rowsOf(TIMER)
         .some(
           ({ shard, period }) =>
             ((period as number) + 1) * KNOBS.timerPeriodMs <= (timersFrom.get(shard!) ?? Number.POSITIVE_INFINITY),

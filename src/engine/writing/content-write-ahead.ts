@@ -12,7 +12,7 @@
 import { KNOBS } from '../../core/knobs.ts';
 import { type Change, type Store, StoreUnavailableError } from '../../storage/store.ts';
 import { contentBytes, type Task, type TaskRow } from '../../storage/tables.ts';
-import { CacheMiss, type WriteRequest } from './cache-miss.ts';
+import { CacheMiss, type WriteRequest } from '../state/cache-miss.ts';
 
 /**
  * On a remote store, a call with large content fails if it has waited this long behind earlier calls. Otherwise a slow

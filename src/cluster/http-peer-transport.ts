@@ -1,5 +1,5 @@
 /**
- * The HTTP transport carries RPCs to peers, over HTTP or HTTPS.
+ * This transport carries RPCs to peers, over HTTP or HTTPS.
  *
  * Each method has its own connection pool at each peer. So a flood of one method delays no other method, and never a
  * ping. API keys get shares of each pool (`pool-shares.ts`).
@@ -41,7 +41,7 @@ interface PeerState {
   usedAt: number;
 }
 
-export class HttpTransport implements PeerTransport {
+export class HttpPeerTransport implements PeerTransport {
   readonly #tls: TlsSource;
   readonly #log: QueueLogger;
   /** The peers by name. */

@@ -5,11 +5,11 @@
  * back that commit and everything that was decided later, and rejects all their callers.
  */
 import assert from 'node:assert';
-import type { Environment } from '../api/environment.ts';
-import { QueueError } from '../core/errors.ts';
-import { KNOBS } from '../core/knobs.ts';
-import { FencedError, type Store, StoreUnavailableError } from '../storage/store.ts';
-import type { Commit, State } from './state/state.ts';
+import type { Environment } from '../../api/environment.ts';
+import { QueueError } from '../../core/errors.ts';
+import { KNOBS } from '../../core/knobs.ts';
+import { FencedError, type Store, StoreUnavailableError } from '../../storage/store.ts';
+import type { Commit, State } from '../state/state.ts';
 
 /** How long callers wait for a commit before they get `outcome-unknown`. The store may still apply the commit later. */
 const CALLER_TIMEOUT_MS = 20_000;

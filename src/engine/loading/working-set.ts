@@ -5,12 +5,12 @@
  * A call that waits for memory gives up its pin, so it may have to load its rows again. It still finishes, because each
  * such wait at least doubles its reservation.
  */
-import { QueueError } from '../core/errors.ts';
-import { KNOBS } from '../core/knobs.ts';
+import { QueueError } from '../../core/errors.ts';
+import { KNOBS } from '../../core/knobs.ts';
+import type { CacheMiss, LoadRequest } from '../state/cache-miss.ts';
+import { DecisionTooLargeError } from '../state/read-budget.ts';
+import type { Pin, RowCache } from '../state/row-cache.ts';
 import type { Loader } from './loader.ts';
-import type { CacheMiss, LoadRequest } from './state/cache-miss.ts';
-import { DecisionTooLargeError } from './state/read-budget.ts';
-import type { Pin, RowCache } from './state/row-cache.ts';
 
 /**
  * How often a call may reload rows that lost their protection from eviction (`Pin.isBroken`) before it fails. A call

@@ -2,8 +2,8 @@
  * A read fails if one of its rows is damaged, such as a task whose large payload is gone. This file finds the topics
  * with such rows. Lease calls and services quarantine those topics, to avoid failing at the same row for ever.
  */
-import { StoreDamagedError } from '../storage/store.ts';
-import { damageError, type State } from './state/state.ts';
+import { StoreDamagedError } from '../../storage/store.ts';
+import { damageError, type State } from '../state/state.ts';
 
 class TopicsDamagedError extends StoreDamagedError {
   /** The fault of each damaged topic. */

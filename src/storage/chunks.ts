@@ -1,8 +1,8 @@
-/** Both drivers write a large payload or result in chunks («pieces» in the code and the schema), before its commit. */
+/** Both drivers write a large payload or result in chunks, before its commit. */
 import type { Content } from './tables.ts';
 
 /** Cuts content into chunks of at most `length`. It never splits a surrogate pair, so each chunk is valid text. */
-export function* piecesOf<C extends Content>(content: C, length: number): Generator<C> {
+export function* chunksOf<C extends Content>(content: C, length: number): Generator<C> {
   for (let [from, to] = [0, 0]; from < content.length; from = to) {
     to = from + length;
     if (typeof content !== 'string') yield content.subarray(from, to) as C;

@@ -10,17 +10,17 @@
  * when its turns cover its size. So tenants get equal shares of bytes, however large their calls are. During a backlog,
  * the throttle pauses for `TURN_MS` before each turn's worth of bytes. The decisions of one topic keep their order.
  */
-import type { Environment } from '../api/environment.ts';
-import { QueueError } from '../core/errors.ts';
-import { FairSemaphore } from '../core/fair-semaphore.ts';
-import { KNOBS } from '../core/knobs.ts';
-import { pause } from '../core/runtime.ts';
-import type { Change, Store } from '../storage/store.ts';
-import type { Table } from '../storage/tables.ts';
+import type { Environment } from '../../api/environment.ts';
+import { QueueError } from '../../core/errors.ts';
+import { FairSemaphore } from '../../core/fair-semaphore.ts';
+import { KNOBS } from '../../core/knobs.ts';
+import { pause } from '../../core/runtime.ts';
+import type { Change, Store } from '../../storage/store.ts';
+import type { Table } from '../../storage/tables.ts';
+import { CacheMiss } from '../state/cache-miss.ts';
+import type { State } from '../state/state.ts';
+import { KeyedMutex } from '../util/keyed-mutex.ts';
 import { addsData, decisionBytes, newContentBytes } from './commit-size.ts';
-import { CacheMiss } from './state/cache-miss.ts';
-import type { State } from './state/state.ts';
-import { KeyedMutex } from './util/keyed-mutex.ts';
 
 const TURN_MS = 10;
 /** The bytes that one turn covers: 2 KiB. So 200 KB a second pass during any backlog, and no decision starves. */

@@ -3,9 +3,9 @@
  * tenants, so one such topic would delay all others. A slow load therefore runs apart from its batch, and a service
  * waits for it only briefly (Q10). A call that needs the topic waits until the load ends.
  */
-import type { Environment } from '../api/environment.ts';
-import { KNOBS } from '../core/knobs.ts';
-import { StoreDamagedError } from '../storage/store.ts';
+import type { Environment } from '../../api/environment.ts';
+import { KNOBS } from '../../core/knobs.ts';
+import { StoreDamagedError } from '../../storage/store.ts';
 import { TopicsLoadingError, TopicsUnavailableError } from './unavailable-topics.ts';
 
 interface SlowLoad {

@@ -6,12 +6,12 @@
  * The tenant that has caused this would also take all room that becomes free. So the waiting calls take turns by their
  * prefixes, and each turn admits one topic. Another tenant's small call then waits only for a few turns.
  */
-import { QueueError } from '../core/errors.ts';
-import { FairSemaphore } from '../core/fair-semaphore.ts';
-import { pause, type Runtime } from '../core/runtime.ts';
-import type { CacheMiss } from './state/cache-miss.ts';
-import type { MemoryBudget } from './state/memory-budget.ts';
-import type { State } from './state/state.ts';
+import { QueueError } from '../../core/errors.ts';
+import { FairSemaphore } from '../../core/fair-semaphore.ts';
+import { pause, type Runtime } from '../../core/runtime.ts';
+import type { CacheMiss } from '../state/cache-miss.ts';
+import type { MemoryBudget } from '../state/memory-budget.ts';
+import type { State } from '../state/state.ts';
 
 /** The least time between two turns. So at most 100 topics a second enter during backpressure. */
 const TURN_MS = 10;

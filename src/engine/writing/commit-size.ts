@@ -1,12 +1,12 @@
 /**
  * Estimates the size of a commit, which a remote store limits. Large payloads and results are written before the commit
- * (see `state/content-write-ahead.ts`), so they count only up to a cap.
+ * (see `writing/content-write-ahead.ts`), so they count only up to a cap.
  */
-import { KNOBS } from '../core/knobs.ts';
-import type { Change } from '../storage/store.ts';
-import { contentBytes } from '../storage/tables.ts';
-import type { State } from './state/state.ts';
-import { jsonBytes, stepBytes } from './state/task-row.ts';
+import { KNOBS } from '../../core/knobs.ts';
+import type { Change } from '../../storage/store.ts';
+import { contentBytes } from '../../storage/tables.ts';
+import type { State } from '../state/state.ts';
+import { jsonBytes, stepBytes } from '../state/task-row.ts';
 
 /**
  * The maximum size of one decision's changes. A decision above it fails alone (Q10). Otherwise the commit could exceed

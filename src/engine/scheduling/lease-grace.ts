@@ -4,13 +4,13 @@
  */
 
 import { LRUCache } from 'lru-cache';
-import type { Environment } from '../api/environment.ts';
-import { SETTLE_RETRY_MS } from '../core/bounds.ts';
-import { KNOBS } from '../core/knobs.ts';
-import type { LeaseToken } from '../core/lease-token.ts';
-import type { TaskRow } from '../storage/tables.ts';
-import type { GroupCommit } from './group-commit.ts';
-import { dueTime } from './state/task-row.ts';
+import type { Environment } from '../../api/environment.ts';
+import { SETTLE_RETRY_MS } from '../../core/bounds.ts';
+import { KNOBS } from '../../core/knobs.ts';
+import type { LeaseToken } from '../../core/lease-token.ts';
+import type { TaskRow } from '../../storage/tables.ts';
+import { dueTime } from '../state/task-row.ts';
+import type { GroupCommit } from '../writing/group-commit.ts';
 
 const LEASE_GRACE_MS = 10_000;
 /**

@@ -15,7 +15,10 @@ interface Scanner {
   readonly lastRepairAt: number | null;
 }
 
-export function scannerText({ lastPass, repairs, lastRepairAt }: Scanner, timeText: (ms: number) => string): string {
+export function describeScanner(
+  { lastPass, repairs, lastRepairAt }: Scanner,
+  timeText: (ms: number) => string,
+): string {
   const pass =
     lastPass === null
       ? 'The completion scanner has not finished its first pass.'

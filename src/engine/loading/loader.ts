@@ -6,11 +6,11 @@
  */
 
 import { pMapIterable } from 'p-map';
-import { pause } from '../api/environment.ts';
-import { QueueError } from '../core/errors.ts';
-import { KNOBS } from '../core/knobs.ts';
-import { TransferWindow } from '../core/transfer-window.ts';
-import { type DelayedPage, delayedPage, PartitionTimeoutError, type Store } from '../storage/store.ts';
+import { pause } from '../../api/environment.ts';
+import { QueueError } from '../../core/errors.ts';
+import { KNOBS } from '../../core/knobs.ts';
+import { TransferWindow } from '../../core/transfer-window.ts';
+import { type DelayedPage, delayedPage, PartitionTimeoutError, type Store } from '../../storage/store.ts';
 import {
   type CheckpointRow,
   DELAYED_TIER,
@@ -19,11 +19,9 @@ import {
   type Table,
   type TaskRow,
   type TopicRow,
-} from '../storage/tables.ts';
-import { faultsOf, locateDamage } from './damaged-topics.ts';
-import type { StepScheduler } from './scheduling/step-scheduler.ts';
-import { type SlowLoadContext, SlowLoads } from './slow-loads.ts';
-import { type CachedTable, ROW_BYTES } from './state/cache-entry.ts';
+} from '../../storage/tables.ts';
+import type { StepScheduler } from '../scheduling/step-scheduler.ts';
+import { type CachedTable, ROW_BYTES } from '../state/cache-entry.ts';
 import {
   type KeysRequest,
   type LoadRequest,
@@ -31,18 +29,20 @@ import {
   type SizedKey,
   type TopicRequest,
   topicOf,
-} from './state/cache-miss.ts';
-import { areCursorsInOrder } from './state/invariants.ts';
-import { OpenTasks, openRangesOf } from './state/open-tasks.ts';
-import type { Prefix } from './state/prefixes.ts';
-import { ReadBudget, reserve, withReserved } from './state/read-budget.ts';
-import type { Owns } from './state/row-cache.ts';
-import type { State } from './state/state.ts';
-import { largeBytesAt, largeBytesOf, likelyBytesOf, rowsWithinBytes, stepSize, withinBytes } from './state/steps.ts';
-import { isOpen, isUntouched } from './state/task-row.ts';
-import { type Log, OPEN_TASK_BYTES, Topic } from './state/topic.ts';
+} from '../state/cache-miss.ts';
+import { areCursorsInOrder } from '../state/invariants.ts';
+import { OpenTasks, openRangesOf } from '../state/open-tasks.ts';
+import type { Prefix } from '../state/prefixes.ts';
+import { ReadBudget, reserve, withReserved } from '../state/read-budget.ts';
+import type { Owns } from '../state/row-cache.ts';
+import type { State } from '../state/state.ts';
+import { largeBytesAt, largeBytesOf, likelyBytesOf, rowsWithinBytes, stepSize, withinBytes } from '../state/steps.ts';
+import { isOpen, isUntouched } from '../state/task-row.ts';
+import { type Log, OPEN_TASK_BYTES, Topic } from '../state/topic.ts';
+import { UNRECORDED } from '../util/deadlines.ts';
+import { faultsOf, locateDamage } from './damaged-topics.ts';
+import { type SlowLoadContext, SlowLoads } from './slow-loads.ts';
 import { loadIsolated, TopicsUnavailableError } from './unavailable-topics.ts';
-import { UNRECORDED } from './util/deadlines.ts';
 
 /** The row limit for reading a topic's checkpoints. No topic has this many, so one read returns them all. */
 const MAX_CHECKPOINTS = 100;

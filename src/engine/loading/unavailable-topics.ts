@@ -2,8 +2,8 @@
  * On a large Cassandra ring, a few partitions can lack a quorum while all others work. A read for many topics then
  * fails as a whole. This file finds the topics that are affected, so that leases and timers can go on without them.
  */
-import { type Change, PartitionUnavailableError, type Store } from '../storage/store.ts';
-import type { TaskRow } from '../storage/tables.ts';
+import { type Change, PartitionUnavailableError, type Store } from '../../storage/store.ts';
+import type { TaskRow } from '../../storage/tables.ts';
 
 /** The rows of these topics cannot be read now. Those of the other topics in the same read were loaded. */
 export class TopicsUnavailableError extends PartitionUnavailableError {
