@@ -1,7 +1,7 @@
 /**
  * Node resolves a host name in libuv's thread pool, which also runs the handlers' file calls, hashing and own lookups.
- * While they fill the pool, a lease extension could open no connection. So a connection does not wait for a slow lookup,
- * but uses the previous answer (as in RFC 8767, "Serving Stale Data").
+ * While they fill the pool, a lease extension could open no connection. So a connection does not wait for a slow
+ * lookup, but uses the previous answer (as in RFC 8767, "Serving Stale Data").
  */
 import dns, { type LookupAddress, type LookupOptions } from 'node:dns';
 import type { LookupFunction } from 'node:net';

@@ -2,8 +2,8 @@
  * The lease watcher keeps a long poll open on the leases of one subscriber. So a handler learns of a cancel within a
  * second, however long its lease is. A task that is settled quickly starts no poll, and so costs no call.
  *
- * A new lease needs a new poll. Aborting the old one closes its connection, and drops an answer that is in transit. On a
- * slow link, a busy worker would never get an answer. So a poll with new leases is short, and always runs to its end.
+ * A new lease needs a new poll. Aborting the old one closes its connection, and drops an answer that is in transit. On
+ * a slow link, a busy worker would never get an answer. So a poll with new leases is short, and always runs to its end.
  */
 
 import { ROOT_CONTEXT } from '@opentelemetry/api';

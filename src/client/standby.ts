@@ -43,7 +43,7 @@ export interface Join {
 export interface Update {
   /** `[leaseId, from, until, body, …]`. Node copies a flat list four times as fast as a Map of objects. */
   readonly changes: (string | number | null)[];
-  /** Null keeps the previous route. The first update has one. */
+  /** The request options with which the thread calls the server. Null: unchanged. Never null in the first update. */
   readonly route: PlainRoute | null;
 }
 

@@ -4,7 +4,10 @@
  */
 import { LONGEST_TIMER_MS } from './abort.ts';
 
-/** A call through a proxy with TLS needs about seven turns. Fewer than `WAIT_STEPS`, so that an extension can retry. */
+/**
+ * The steps of one time-out. The number must exceed the seven or so turns of a TLS call through a proxy. It must stay
+ * below `WAIT_STEPS` (`lease-extender.ts`), so that an extension can be retried after a time-out.
+ */
 const STEPS = 12;
 
 /** Returns when the next step ends. A timer that is late by less than a step does not prolong the wait. */

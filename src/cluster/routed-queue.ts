@@ -127,8 +127,9 @@ export class RoutedQueue extends QueueBase implements TaskFlow {
 
   async lease(request: LeaseRequest = {}): Promise<readonly LeasedTask[]> {
     const tasks = await traceLease(() => this.#leasing.lease(copyInput(request), () => this.#self.isStopped));
-    // Releases the tasks if the worker has aborted the call. During shutdown, the abort may come from this server, whose
-    // worker is still connected. The call then returns the tasks. The HTTP server releases them if the worker has left.
+    // Releases the tasks if the worker has aborted the call. During shutdown, the abort may come from this server,
+    // whose worker is still connected. The call then returns the tasks. The HTTP server releases them if the worker has
+    // left.
     if (tasks.length > 0 && request.signal?.aborted && !this.#self.isStopped) {
       await this.releaseUndelivered(tasks.map(({ leaseId }) => leaseId));
       return [];

@@ -66,7 +66,7 @@ export const WAIT_MS = 60_000;
 export const BULK_MS = 3_600_000;
 
 export const LEASE_MS = { min: 100, max: 12 * 3_600_000 } as const;
-/** How long a client retries a settlement. A restarted server, or a new owner, waits for no lease that is overdue by more. */
+/** How long a client retries a settlement. A restart or failover gives no grace to a lease that ran out longer ago. */
 export const SETTLE_RETRY_MS = 3_600_000;
 export const RUN_MS = { min: LEASE_MS.min, max: 3650 * 86_400_000 } as const;
 export const MAX_ATTEMPTS = { min: 1, max: 1_000 } as const;
@@ -161,7 +161,9 @@ export const ABSENT_WORKERS = 10_000;
 export const LISTED_WORKERS = 1_000;
 /** The most tasks, and the most topics, in the answer of `search`. */
 export const SEARCH_RESULTS = 20;
-/** The `limit` of a request that names none: of a page of any list, of a ranking of topics, and of a search for tasks. */
+/**
+ * The `limit` of a request that names none: of a page of any list, of a ranking of topics, and of a search for tasks.
+ */
 export const DEFAULT_LIMITS = { page: 100, ranking: 20, search: 50 } as const;
 /** The length of a payload in a preview. */
 export const PREVIEW_CHARACTERS = 200;

@@ -118,7 +118,10 @@ export const KNOBS = {
   pinnedBytes: 64 * MIB,
   /** A topic with many open tasks can load slowly. After this time, a batch of topics continues without it. */
   slowLoadMs: 1_000,
-  /** If a log's open tasks fill more pages than this, its topic loads apart from its batch (`loading/slow-loads.ts`). */
+  /**
+   * The most pages of open tasks that a log may have for its topic to load in a batch. A topic with more loads
+   * separately (`engine/loading/slow-loads.ts`).
+   */
   quickPages: 2,
   /** The size of each `ReadBudget` pool for decoding payloads and results, in bytes after parsing. */
   decodingBytes: 16 * MIB,
@@ -259,7 +262,9 @@ export const KNOBS = {
   deadlinesPerPauseMs: 2_000,
   /** Lease calls get smaller answers while more bytes of leased rows than this wait to be parsed (Q10). */
   grantedBytes: 4 * ANSWER_BYTES,
-  /** The size limit of each cache in `scheduling/lease-grace.ts`. They record when workers' reports failed at the store. */
+  /**
+   * The size limit of each cache in `scheduling/lease-grace.ts`. They record when workers' reports failed at the store.
+   */
   refusalBytes: 4 * MIB,
 
   // ── Queries

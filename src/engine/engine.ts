@@ -1,12 +1,12 @@
 /**
  * The engine runs each call in three phases:
  *
- * 1. **Load** (`loading/loader.ts`). If the cache lacks rows that the command needs, the engine reads them. Other calls go on
- *    meanwhile.
+ * 1. **Load** (`loading/loader.ts`). If the cache lacks rows that the command needs, the engine reads them. Other calls
+ *    go on meanwhile.
  * 2. **Decide** (`state/state.ts`). The command runs as one function without `await`. It applies entirely or not at
  *    all.
- * 3. **Commit** (`writing/group-commit.ts`). The changes join the next commit. The caller gets its answer when that commit is
- *    durable.
+ * 3. **Commit** (`writing/group-commit.ts`). The changes join the next commit. The caller gets its answer when that
+ *    commit is durable.
  *
  * A read waits for a commit too, because its answer may depend on a change that is not durable yet. Right before each
  * commit, the engine serves waiting lease calls. So a task that arrives while a worker waits is stored and leased in

@@ -344,8 +344,8 @@ export class EngineQueue extends QueueBase implements Queue {
   }
 
   /**
-   * Whether the services are still making due tasks ready: delayed tasks, retries, and firings of schedules. False while
-   * the store refuses commits, because waiting would not help.
+   * Whether the services are still making due tasks ready: delayed tasks, retries, and firings of schedules. False
+   * while the store refuses commits, because waiting would not help.
    */
   get isCatchingUp(): boolean {
     const { scheduler, schedules, shards, commits } = this.#engine;

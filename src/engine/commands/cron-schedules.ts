@@ -199,8 +199,8 @@ async function fireLocked(engine: Engine, name: string, log: QueueLogger): Promi
       log.warn({ schedule: name, code: refused.code }, 'refused to enqueue the task of a schedule');
     }
     const retryReason = refused === undefined ? null : reasonToRetry(refused, row, due.times[0]! < now - RETRY_MS);
-    // Before a retry, records the firings before the refused one. Otherwise a change of the topic would enqueue them a
-    // second time.
+    // If a refused firing will be retried, records only the firings that precede it. Without that record, they would be
+    // enqueued again if the schedule got another topic before the retry.
     const results = retryReason === null ? answers : answers.slice(0, answers.indexOf(refused!));
     if (retryReason !== null && results.length === 0) return postpone(engine, row, retryReason);
     const missed = due.missed + results.filter(({ id }) => id === null).length;

@@ -5,8 +5,8 @@
  * of a purge raises the era. From then on, workers get no task of an earlier era, and counts exclude them.
  * `finishPurge` then cancels those tasks in steps. If the server dies meanwhile, the next owner finishes the purge.
  *
- * That commit also stores the call's idempotency key. A retry with the same key only finishes the purge. Raising the era
- * again would cancel the tasks that were acknowledged since the first try.
+ * That commit also stores the call's idempotency key. A retry with the same key only finishes the purge. Raising the
+ * era again would cancel the tasks that were acknowledged since the first try.
  *
  * A purge can also free message ids. The row of each id stores the topic's generation, and an id from an older
  * generation counts as free. So raising the generation frees all ids with one write.

@@ -112,7 +112,10 @@ export async function settle(engine: Engine, request: SettleRequest): Promise<Se
   return results;
 }
 
-/** Whether a report has failed while its lease may still exist. Such a lease gets extra time (`scheduling/lease-grace.ts`). */
+/**
+ * Whether a report has failed while its lease may still exist. Such a lease gets extra time
+ * (`scheduling/lease-grace.ts`).
+ */
 const mayNeedGrace = (answer: SettleItem | undefined): boolean =>
   answer === undefined || (!answer.ok && answer.code !== 'lease-lost');
 

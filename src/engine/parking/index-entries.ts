@@ -126,7 +126,8 @@ export class IndexEntries {
       (log.timerAt ?? NEVER) <= nextTick(Math.max(now, this.#dueAt(log, now, true)) + 1) &&
       log.lane === laneOf(log, topic.settings.ordered);
     if (topic.logs.every(isSound) && !timerReader.hasReached(topic)) return 'yes';
-    // A correction moves a due timer to the next tick. That is useless if the reader has reached that tick too.
+    // Correcting the entries moves an overdue timer to the next tick. Skips that if the timer reader has passed that
+    // tick too, because it would never read the new timer.
     return this.#correctIf(mayWrite && !timerReader.hasReached(topic, nextTick(now)), topic);
   }
 

@@ -130,8 +130,8 @@ export class Scheduler {
     // hit the same cache miss.
     const undecided = async (topic: Topic, hasLeased: Promise<boolean>): Promise<void> => {
       if (await within(env, KNOBS.wokenCallMs, hasLeased, false)) offerAgain(topic);
-      // The call is slow, or has leased nothing, so this wakes all calls for the topic once. With `offerAgain` instead,
-      // calls that cannot use the topic could wake each other for ever.
+      // The woken call was too slow or leased nothing, so wakes all of the topic's waiters once. `offerAgain` could
+      // loop for ever among waiters that cannot lease from this topic.
       else if (topic.isServed && this.isLeasable(topic, null)) this.waiters.wakeFor(topic.name);
     };
     this.waiters = new LeaseWaiters({ woken: on.woken, offerAgain, toldPeer, undecided });

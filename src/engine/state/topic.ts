@@ -22,8 +22,8 @@ import { NO_MARKS } from './trim-marks.ts';
 
 /**
  * The estimated memory of a topic and its parts. Measured for a topic with one log: 680 bytes with a waiting task, and
- * up to 1,290 bytes with a limit in its settings and a completed task. `lease` is computed, not measured: it is an entry
- * of the lease index, with the longest name of a worker.
+ * up to 1,290 bytes with a limit in its settings and a completed task. `lease` is computed, not measured: it is an
+ * entry of the lease index, with the longest name of a worker.
  */
 const BYTES = { topic: 500, config: 800, log: 550, openLog: 450, openTask: 100, lease: 400, trimMark: 90 };
 export const OPEN_TASK_BYTES = BYTES.openTask;

@@ -41,7 +41,9 @@ export function decisionBytes({ changedRows, editedNames }: State): number {
 export const commitContentBytes = ({ changedRows }: State): number =>
   newContentBytes(changedRows, KNOBS.writeAheadBytes);
 
-/** Whether a change stores new content, or a new attempt history. A task that moves to another row stores both again. */
+/**
+ * Whether a change stores new content, or a new attempt history. A task that moves to another row stores both again.
+ */
 export function addsData(change: Change): boolean {
   const [before, after] = [change.before, change.after] as unknown as readonly [Columns | null, Columns | null];
   return [...CONTENTS, 'history'].some((column) => after?.[column] != null && after[column] !== before?.[column]);

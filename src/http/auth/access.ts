@@ -143,7 +143,8 @@ export function controlAccess(
 
 /**
  * Whether a call settles, extends or watches leases, or keeps a worker present. No rate applies to these calls, because
- * refusing them makes healthy tasks lose their leases. `KeyScheduler` still keeps a flood from delaying other keys (Q10).
+ * refusing them makes healthy tasks lose their leases. `KeyScheduler` still keeps a flood from delaying other keys
+ * (Q10).
  */
 const isAboutHeldLeases = ({ routeOptions }: FastifyRequest): boolean =>
   routeOptions.url?.startsWith('/v1/leases/') === true;

@@ -23,7 +23,9 @@ import type { Account } from './key-accounts.ts';
 const GUESTS = 256;
 /** How long a guest (a connection over the limit) has to send its request. */
 const GUEST_MS = 1_000;
-/** A connection that has been idle for less than this is not replaced, because its client is probably about to use it. */
+/**
+ * A connection that has been idle for less than this is not replaced, because its client is probably about to use it.
+ */
 const IDLE_MS = 1_000;
 
 /** A limit of connections: that of the server, or the share of an API key. */

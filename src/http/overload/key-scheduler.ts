@@ -10,8 +10,8 @@
  * - **Pauses.** The server cannot interrupt a call, so a long call stalls all keys. The scheduler pauses a tenant that
  *   causes too many stalls while another tenant is active.
  * - **Pacing.** A paused key may still make *urgent* calls, which keep leases alive. Its other calls are refused. Even
- *   a refusal costs time. So each kind of call waits in its own queue (`URGENCIES`). After each call of a paused key, that
- *   queue waits for a multiple of the time that the call took.
+ *   a refusal costs time. So each kind of call waits in its own queue (`URGENCIES`). After each call of a paused key,
+ *   that queue waits for a multiple of the time that the call took.
  * - **Window.** Commits run in order, so a key's large writes would delay all later calls on a slow store. While
  *   another tenant is active, a tenant's calls wait once it has `KEY_TIME.windowBytes` uncommitted. Urgent and other
  *   calls count their bytes separately, so enqueues never hold back urgent calls.
@@ -38,8 +38,9 @@ const ACTIVE_MS = 10_000;
 /** The length of a time slice while only one key is active. Longer slices put more calls into each commit. */
 const ALONE_SLICE_MS = 20;
 /**
- * A key saves `share` of the time that passes, up to `maxMs`, and spends it in slices of up to `KEY_TIME.freeMs`. One
- * tenant's background work can make each round take 20 ms. Without savings, another would get 1 % of the time.
+ * A token bucket of run time for each key. It fills at `share` of the elapsed time, up to `maxMs`, and lengthens the
+ * key's slice up to `KEY_TIME.freeMs`. Without it, a key would get 1 % of the time while another tenant's background
+ * work makes each round take 20 ms.
  */
 const SAVINGS = { share: 1 / 8, maxMs: 20 };
 const EVENT_LOOP = { soon: setImmediate, monotonic: () => performance.now() };

@@ -9,7 +9,9 @@ const HEAP_SHARE_BYTES = Math.floor(heapSize() / 8);
 /** The store refuses new tasks while the row buffer holds more unwritten bytes than this. */
 export const maxUnwrittenBytes = (): number => Math.min(KNOBS.unwrittenBytes, HEAP_SHARE_BYTES);
 
-/** The engine throttles writes while the row buffer holds more than this, so that it stays below `maxUnwrittenBytes`. */
+/**
+ * The engine throttles writes while the row buffer holds more than this, so that it stays below `maxUnwrittenBytes`.
+ */
 export const maxBacklogBytes = (): number => maxUnwrittenBytes() / 3;
 
 /**

@@ -2,8 +2,8 @@
  * The index tables hold the active index and the timer index (`../indexes.ts`) on Cassandra. Their rows are written
  * from the journal record that holds the checkpoint, with the same timestamp.
  *
- * The table `timer` is read like a queue, so the tombstones of single deletions would pile up at its front. Its rows are
- * therefore never deleted one by one. A partition holds one hour of a shard, and is dropped when the shard's
+ * The table `timer` is read like a queue, so the tombstones of single deletions would pile up at its front. Its rows
+ * are therefore never deleted one by one. A partition holds one hour of a shard, and is dropped when the shard's
  * `timersFrom` has passed it.
  *
  * The table `active` does have single deletions. A read must skip their tombstones until a compaction removes them, and

@@ -79,8 +79,8 @@ export class WriteBehind {
   }
 
   /**
-   * Whether too many partitions or bytes wait to be written. Failing writes alone never count, because other partitions
-   * may be fine.
+   * Whether the write backlog is too large. The limits on partitions and bytes apply only while a healthy write is
+   * running, so failing partitions alone do not trigger them.
    */
   get isBehind(): boolean {
     if (this.#waitedTicks > 1) return true;
