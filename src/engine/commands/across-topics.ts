@@ -1,4 +1,4 @@
-/** The error handling of commands that change many topics, each with commits of its own. */
+/** Handles errors for commands that change many topics in separate commits. */
 import { StoreDamagedError } from '../../storage/store.ts';
 import type { Engine } from '../engine.ts';
 import { isDamageError } from '../state/state.ts';
@@ -7,7 +7,7 @@ import { partlyDone } from '../store-errors.ts';
 /**
  * Runs a command on many topics. If one topic is damaged, the command continues with the others.
  * @param run must pass the error of each topic to `deferDamage`
- * @param isPartlyDone says whether the caller must learn that the failed command has changed topics
+ * @param isPartlyDone whether to report a failure as `outcome-unknown`, because some topics have changed
  * @throws QueueError `topic-damaged` at the end. `outcome-unknown` for any other failure after a change
  */
 export async function acrossTopics(

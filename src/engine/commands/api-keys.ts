@@ -33,9 +33,8 @@ export function apiKeys(engine: Engine): KeyStore {
     readKeys: () =>
       withApiErrors(async (): Promise<StoredKeys> => {
         const version = await readVersion();
-        // If the keys have changed since `version` was read, a page may show a change that is not durable yet.
-        // `confirm` then waits for its commit. Otherwise a keyring could cache a change that is later rolled back. It
-        // would never reload the keys, because the rollback also restores the version.
+        // `confirm` waits for a commit if the keys have changed since `version`, because a page may hold uncommitted
+        // changes. A keyring that cached them would miss their rollback, which also restores the version.
         const confirm = () => engine.execute(latestVersion, (latest) => latest !== version);
         return { version, keys: await keysIn(store, confirm) };
       }),

@@ -157,7 +157,7 @@ function unchanged({ state }: Engine, row: ScheduleRow): ScheduleRow | null {
   return stored?.incarnation === row.incarnation && stored.version === row.version ? stored : null;
 }
 
-/** The key for a caller's read. It announces the largest size, so that a flood of such reads takes turns (Q10). */
+/** Builds a key whose read reserves the maximum payload size. This limits concurrent reads (Q10). */
 const sizedKey = (name: string): SizedKey<'schedule'> => ({ name, bytes: PAYLOAD_BYTES });
 
 function existingSchedule({ state }: Engine, name: string): ScheduleRow {
@@ -199,8 +199,8 @@ async function fireLocked(engine: Engine, name: string, log: QueueLogger): Promi
       log.warn({ schedule: name, code: refused.code }, 'refused to enqueue the task of a schedule');
     }
     const retryReason = refused === undefined ? null : reasonToRetry(refused, row, due.times[0]! < now - RETRY_MS);
-    // If a refused firing will be retried, records only the firings that precede it. Without that record, they would be
-    // enqueued again if the schedule got another topic before the retry.
+    // Records only the firings before a refusal that will be retried. Unrecorded firings would be enqueued twice if the
+    // schedule's topic changed before the retry.
     const results = retryReason === null ? answers : answers.slice(0, answers.indexOf(refused!));
     if (retryReason !== null && results.length === 0) return postpone(engine, row, retryReason);
     const missed = due.missed + results.filter(({ id }) => id === null).length;
@@ -339,7 +339,7 @@ function stateAfterChange(
   const nextAt = paused ? null : timetable.next(after);
   // Forgets the last runs if the schedule's topic changes, because a task id is valid only in its own topic.
   const lastTasks = row.topic === topic ? row.lastTasks : '';
-  // Counts firings as missed if they were refused and wait for a retry, but this change drops them.
+  // Counts refused firings as missed if this change cancels their retry.
   const skipped = row.refusal === null || (keepsTimes && !paused) ? undefined : withDueFirings(row, now)?.due;
   const missed = row.missed + (skipped === undefined ? 0 : skipped.missed + skipped.times.length);
   const changes = { updatedAt: now, firedUpTo, nextAt, lastTasks, missed, refusal: null };

@@ -42,8 +42,7 @@ export async function walkDeadLetters(
   let changed = 0;
   /** The longest common prefix of the walked topics' names. It selects the cached queries to clear afterwards. */
   let begin: string | undefined;
-  // Limits the rows that all topics of the walk hold at once to about one step (Q10). Small topics still run in
-  // parallel.
+  // Limits the walk to about one step of rows at a time (Q10). Small topics still run in parallel.
   const rows = new FairSemaphore(KNOBS.stepRows);
   const failures: unknown[] = [];
   const isOver = (): boolean => failures.length > 0 || changed === limit;
@@ -79,7 +78,7 @@ export async function walkDeadLetters(
     await allFinished(Array.from({ length: limit === undefined ? KNOBS.walkedTopics : 1 }, walkSome));
   };
   try {
-    // The call throws its first failure. It throws `outcome-unknown` instead if another step has, or may have, written.
+    // Throws the first failure, or `outcome-unknown` if another step may have changed letters.
     await acrossTopics(engine, walkAll, () => changed > 0 || failures.slice(1).some(isOutcomeUnknown));
   } finally {
     if (changed > 0) engine.queryCache.clearBelow(begin!);

@@ -65,7 +65,7 @@ export async function enqueueMany(
   const uids: string[] = [];
   let wasFull: boolean | undefined;
   const isStoreFull = (): boolean => (wasFull ??= store.isFull());
-  /** The fault of each topic in which the call has met an unreadable row. The tasks for these topics are refused. */
+  /** Maps each topic with an unreadable row to its fault. The call refuses the tasks for these topics. */
   const faults = new Map<string, string>();
   const addFaults = (error: unknown): boolean => {
     const known = faults.size;
@@ -140,7 +140,7 @@ function itemOf(task: TopicTask, index: number, position: number, shards: number
 }
 
 /**
- * Asks for the topics, message ids and receipts of a step together, so that one round of reads fetches them.
+ * Loads the topics, message ids and receipts of a step in one round of reads.
  * @param covered the items of this step and all earlier ones
  * @returns the receipts by shard. Empty: the call has no producer
  * @throws CacheMiss

@@ -266,22 +266,22 @@ function insert(
 function messageRow({ state }: Engine, topic: Topic, messageId: string, { onDuplicate }: CheckedTask, now: number) {
   const key = { topic: topic.name, key: messageIdKey(messageId) };
   let row = state.get('message', key);
-  // A purge has freed the message ids, but this id's task was enqueued during the purge and is still alive (see
-  // `hasSurvived`). Moves the id to the current generation, so that it stays taken.
+  // Keeps the id taken if its task was enqueued during a purge and has survived it (see `hasSurvived`). The purge has
+  // freed all older generations, so the id moves to the current one.
   if (row?.settledAt === null && row.generation < topic.generation && resolvePointer(state, topic, row.key, null)) {
     state.put('message', row, changed(row, { generation: topic.generation }));
     row = state.get('message', key);
   }
-  // Lets a debounced task stop waiting (see `HELD`) if a purge has freed its message id. `row.heldBy` records what it
-  // waits for. The new task will overwrite that field, so the debounced task would otherwise wait for ever.
+  // Ends the wait of a debounced task (see `HELD`) if a purge has freed its message id. Otherwise it would wait for
+  // ever, because the new task overwrites `row.heldBy`.
   if (row?.heldBy != null && row.generation < topic.generation) {
     endHold(state, messageId, row, now);
     row = state.get('message', key);
   }
   if (row?.settledAt !== null) return row;
-  // Saves the read of the earlier task where possible, because crawlers send mostly duplicates. Even if that task has
-  // just expired, the dedup window still blocks its id. A debounced task that waits (see `HELD`) must be read: no timer
-  // ends it, so it may have expired long ago.
+  // Skips reading the earlier task where possible, because crawlers send mostly duplicates. Even if that task has just
+  // expired, the dedup window still blocks its id. A debounced task that waits (see `HELD`) must be read: no timer ends
+  // it, so it may have expired long ago.
   const mayHaveEnded = topic.settings.dedupWindowMs === 0 || topic.row?.purging === 1 || row.heldBy !== null;
   if (onDuplicate === 'keep' && !mayHaveEnded) return row;
   // The earlier task may be expired or purged, although its row has not ended yet. Ends it now. Otherwise the new task
@@ -293,7 +293,7 @@ function messageRow({ state }: Engine, topic: Topic, messageId: string, { onDupl
   return state.get('message', key);
 }
 
-/** Before a new task takes over a message id, makes the earlier task findable by its uid. */
+/** Indexes the earlier task by its uid, before a new task takes over its message id. */
 function keepFindable({ state }: Engine, topic: Topic, message: MessageRow, now: number): void {
   const task = resolvePointer(state, topic, message.key, message.uid);
   if (task !== null && task.taskId === null && !isPastRetention(task, now)) pointByUid(state, task, message.settledAt);

@@ -36,8 +36,8 @@ export function decodeGrants(engine: Engine, grants: readonly Grant[]): Promise<
 
 /** Releases tasks that no worker will receive. See `releaseUndelivered`. */
 export function releaseGrants(engine: Engine, grants: readonly Grant[], delayMs = 0): Promise<void> {
-  // Whether a lease may still need its release. While commits get no answer, memory may show a release that the store
-  // will refuse, so the leases still count as held.
+  // The leases count as held while commits are late, because the store may yet refuse a release that memory already
+  // shows.
   const mayBeHeld = (): boolean => engine.commits.isLate || grants.some((grant) => isHeld(engine, grant));
   const context: ReleaseContext = {
     timer: engine.env.timer,

@@ -70,10 +70,7 @@ interface Call {
   hasMetBlocked: boolean;
 }
 
-/**
- * The smaller size limit of a lease call while too many leased rows wait to be parsed (`KNOBS.grantedBytes`). The usual
- * limit is `ANSWER_BYTES`.
- */
+/** The size limit of a lease call while more than `KNOBS.grantedBytes` of leased rows wait to be parsed. */
 const BACKLOGGED_BYTES = ANSWER_BYTES / 64;
 
 /**
@@ -285,9 +282,8 @@ function takeInRounds(engine: Engine, call: Call, width: number): boolean {
   }
   for (const { topic, count } of shares)
     if (count > 0) feeder.countTurns(request, topic, Math.ceil(count / tasksPerTurn));
-  // If the call took several rounds, the last one may have reached only some topics. Counting its turns again moves
-  // those topics behind the others, so the next call goes on where this one has ended. Otherwise the same topics would
-  // get the extra round in each call.
+  // Counts the turns of the last round again, because that round may have reached only some topics. This moves them
+  // behind the others. Otherwise the same topics would get the extra round in each call.
   if (lastRound !== firstRound) {
     for (const { share, turns } of lastRound.filter(({ share, turns }) => turns > 0 && !share.topic.isParked))
       scheduler.readyTopics.countTurns(share.topic, request.tiers, turns, state.undo);
@@ -372,7 +368,7 @@ function take(engine: Engine, call: Call, share: Share, logs: readonly Log[], li
 const isStale = ({ era }: Topic, row: TaskRow, now: number): boolean =>
   row.era < era || (row.expiresAt !== null && row.expiresAt <= now);
 
-/** Ends the stale tasks that are cached among the next `KNOBS.stepRows` ids, as many as fit into a step. */
+/** Ends the cached stale tasks among the next `KNOBS.stepRows` ids, up to a step's byte limit. */
 function endStale({ state }: Engine, call: Call, log: Log, from: number): void {
   const { now } = call;
   const cached = Array.from({ length: KNOBS.stepRows }, (_, index) => taskIn(log, from + index) ?? []).flat();
@@ -402,9 +398,8 @@ function nextTask(engine: Engine, call: Call, log: Log, wanted: number): TaskRow
   const skipped = derived.skipSettled(log);
   const row = log.scanCursor < log.nextId ? taskIn(log, log.scanCursor) : null;
   if (row === undefined) {
-    // Ends the call if it has skipped many settled tasks, so that the new scan cursor is committed. A cache miss would
-    // instead roll the cursor back, and the rerun would need all skipped rows in the cache.
-    // The call ends because the larger `call.skipped` makes `isFull` true.
+    // Ends the call (through `isFull`) after many settled tasks, so that the new scan cursor is committed. A cache miss
+    // would roll the cursor back, and the rerun would need all skipped rows in the cache.
     if (retry !== undefined && skipped >= Math.min(KNOBS.stepRows, rowsWithinBytes(log, log.scanCursor - skipped))) {
       call.skipped += KNOBS.stepRows;
       call.cleaned = log.topic;
@@ -416,8 +411,7 @@ function nextTask(engine: Engine, call: Call, log: Log, wanted: number): TaskRow
   if (retry === undefined || row === undefined) return undefined;
   if (retry === null && row === null) skipUnleasableLog(engine, call, log);
   if (retry === null || row === null) return retry ?? row;
-  // A retry whose time lies in the future counts as older. That time comes from a clock that was ahead, and new tasks
-  // would otherwise overtake the retry until then.
+  // A retry with a future timestamp (clock skew) counts as older. Otherwise new tasks would overtake it until then.
   const isOlder = retry.changedAt < row.changedAt || retry.changedAt > call.now;
   return log.topic.settings.ordered || isOlder ? retry : row;
 }

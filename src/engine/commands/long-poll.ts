@@ -50,7 +50,7 @@ type PollState =
   | { readonly name: 'committing'; readonly tasks: readonly Grant[]; readonly durable: Promise<void> }
   | { readonly name: 'answered'; readonly tasks: readonly Grant[] };
 
-/** Whether the long poll has no tasks yet, but will finish or repeat its attempt to lease without being woken. */
+/** Whether the call is still trying to lease: it has no tasks yet, and needs no wake-up. */
 const isUndecided = (state: PollState): boolean =>
   state.name === 'leasing' || (state.name === 'committing' && state.tasks.length === 0);
 
@@ -123,8 +123,8 @@ class LongPoll {
   }
 
   /**
-   * Runs the lease decision. If the feeder has no parked topic to offer for one of the requested prefixes, the call
-   * first waits until the feeder has read more from the active index.
+   * Runs the lease decision. If the feeder has no parked topic for a requested prefix, the call first waits for the
+   * feeder's next read of the active index.
    */
   async #lease(): Promise<void> {
     this.#engine.feeder.checkRoom(this.#request);
@@ -224,8 +224,8 @@ class LongPoll {
 }
 
 /**
- * Makes a woken call wait in the step scheduler, if it must load several topics. One event can wake many calls that
- * lack 1,000 topics each, and their loads would all run in one turn of the event loop (Q10).
+ * Queues a woken call in the step scheduler if it must load several topics. Otherwise many calls that wake together
+ * could load 1,000 topics each in one turn of the event loop (Q10).
  */
 const turnToLoad = ({ steps }: Engine, miss: CacheMiss): Promise<void> | null =>
   miss.topicRequests.length > 1 ? steps.turn(miss.topic) : null;
@@ -235,8 +235,8 @@ const firstNameOf = ({ names, prefixes }: CheckedLease): string => names?.[0] ??
 const hasSeveralTopics = ({ names, prefixes }: CheckedLease): boolean => prefixes.length > 0 || names?.length !== 1;
 
 /**
- * Converts the error for topics that are too damaged to load into `TopicsUnavailableError`, so that a call goes on with
- * its other topics. A quarantine cannot do that here, as it needs a resident topic. Returns other errors unchanged.
+ * Treats topics that are too damaged to load as unavailable, so that the call goes on with its other topics. They
+ * cannot be quarantined, because they are not resident. Returns other errors unchanged.
  */
 function asUnavailable({ state }: Engine, request: CheckedLease, error: unknown): unknown {
   const topics = [...faultsOf(error).keys()].filter((name) => !state.topics.has(name));

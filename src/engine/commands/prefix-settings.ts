@@ -22,8 +22,8 @@ export async function withAllPrefixes<A>(engine: Engine, decide: () => A): Promi
   for (let refreshedAt = 0; ; await refreshPrefixes(engine, silentLogger)) {
     const outcome = await engine.execute(() => {
       const changes = nextChange(engine) - 1;
-      // Runs `decide` once this server has seen all changes of prefixes, or has tried a refresh for them. A change that
-      // is missing even after a refresh was lost by the store, so further refreshes would loop for ever.
+      // Runs `decide` once this server has all prefix changes, or after one refresh. If a change is still missing then,
+      // the store has lost it, and no further refresh would find it.
       return slots.changes >= changes || refreshedAt === changes ? { answer: decide() } : changes;
     });
     if (typeof outcome === 'object') return outcome.answer;
@@ -87,7 +87,7 @@ export async function refreshPrefixes(engine: Engine, log: QueueLogger): Promise
 async function readChangedSlots(engine: Engine, log: QueueLogger): Promise<boolean> {
   const { prefixes } = engine.state;
   const { slots, refreshedVersion: since } = prefixes;
-  // If the change with the number `since` was rolled back, another change may have reused that number.
+  // Falls back to a full read if change `since` was rolled back, because its number may be reused.
   if (since === null || since > slots.changes) return false;
   const [counter] = await engine.store.read('prefix', [PREFIXES_VERSION]);
   const version = counter?.version ?? 0;

@@ -58,8 +58,7 @@ export async function purgeTopics(
   if (!isPrefix(checkTopics(name))) return purgeTopic(name, forget);
   let hasBegun = false;
   const selectActive = async (names: readonly string[]): Promise<readonly string[]> => {
-    // A damaged topic fails to load, and so is not in `state.topics`. It passes this filter on purpose, so that its
-    // purge reports the damage.
+    // Keeps a damaged topic, which is missing from `state.topics`, so that its purge reports the damage.
     const mayHaveTasks = (topic: string) => engine.owns('topic', { topic }) && !engine.state.topics.get(topic)?.isIdle;
     const topics = await withTopics(engine, names, () => names.filter(mayHaveTasks));
     stopIfAborted(signal);
@@ -75,7 +74,7 @@ export async function purgeTopics(
     for await (const names of activeNames(engine, { begin: name.slice(0, -1), shards: shardsOf(options) }))
       await engine.purges.inBatches(names, selectActive, (topic) => purgeInTurn(topic).catch(deferDamage));
   };
-  // Passes `not-owner` on even if some topics are purged, so that the cluster repeats the purge at the new owners.
+  // Rethrows `not-owner` even if some topics are purged, so that the cluster repeats the purge at the new owners.
   await acrossTopics(engine, purgeAll, (error) => hasBegun && !isNotOwner(error));
   // Frees the message ids last. If they were freed first, a new task could take one and then be purged, and that id
   // would stay taken.

@@ -135,7 +135,7 @@ export class Receipt {
     if (this.#isNew(sequence)) {
       const result = enqueue();
       this.#hasNewEntries = true;
-      // A duplicate could be enqueued after its dedup window, and a task for a full topic once that has room.
+      // Duplicates and `topic-full` refusals need a row too, because a later retry could enqueue those tasks.
       this.#needsRow ||= result.id !== null || result.code === 'topic-full';
       this.#entries.push([sequence, checksum, outcomeOf(result)]);
       return { result, isRepeat: false };
@@ -154,7 +154,7 @@ export class Receipt {
 
   /** Replaces the stored receipt, if the call had new sequence numbers. */
   save(isStoreFull: boolean): void {
-    // Saves space (Q10): a full store gets no receipt, and a new row is written only if it is needed.
+    // Skips the write if the store is full or no row is needed, to save space (Q10).
     if (!this.#hasNewEntries || isStoreFull || (this.#row === null && !this.#needsRow)) return;
     const last = this.#entries.at(-1)![0];
     this.#state.put('producer', this.#row, {

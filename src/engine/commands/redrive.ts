@@ -61,8 +61,8 @@ async function redriveIds(engine: Engine, name: string, ids: readonly string[], 
 }
 
 /**
- * Redrives some dead letters in the running decision. Refused letters do not count towards `limit`. Otherwise enough of
- * them at the front would use up the limit of each call, and later letters would never be redriven.
+ * Redrives some dead letters in the running decision. Refused letters do not count towards `limit`. Otherwise they
+ * could use up the limit of every call, and block the letters behind them.
  * @param letters each dead letter, or the refusal for its id
  * @returns the number of redriven letters
  */

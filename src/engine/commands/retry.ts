@@ -50,9 +50,9 @@ export function lapse(engine: Engine, topic: Topic, row: TaskRow, now: number): 
 }
 
 /**
- * Returns the failure for a lease that has run out (a lapse). After its first lapse, a task is ready at once. Later
- * lapses get the usual back-off, counted from the start of the lease. Without a back-off, an outage that crashes
- * workers would use up all attempts in minutes.
+ * Returns the failure for a lease that has run out (a lapse). A first lapse is retried at once. Later lapses back off
+ * from the start of the lease, and time-outs from its end. Otherwise an outage that crashes workers would use up all
+ * attempts in minutes.
  */
 function failureOf({ settings }: Topic, row: TaskRow, now: number): Failure {
   // Derives the due time from the row alone, so that reruns of the decision agree (see `receivedAt` in `settle.ts`).
@@ -117,9 +117,8 @@ function requeue(engine: Engine, row: TaskRow, patch: Partial<TaskRow>, dueAt: n
   const { priority = row.priority } = patch;
   const byWorker = patch.leaseId !== null;
   const isCrowded = retries >= (memory.isTight || !shards.areAllLoaded ? 1 : KNOBS.retriesInPlace);
-  // Keeps a log's retries close together, by moving those far beyond the completion cursor to a new row. A load of the
-  // topic reads its open tasks in at most `KNOBS.openRanges` ranges of ids. Many scattered retries would make these
-  // ranges wide, and each load would also read the settled tasks in them.
+  // Moves a retry to a new row if it lies far beyond the completion cursor. Loading a topic reads its open tasks in at
+  // most `KNOBS.openRanges` id ranges. Scattered retries would widen these ranges to include many settled tasks.
   const isScattered =
     retries >= KNOBS.openRanges / 2 && row.id - topic.log(row.tier).completionCursor > 2 * KNOBS.retriesInPlace;
   const isLongBackoff = dueAt !== null && dueAt > now + KNOBS.backoffInPlaceMs;

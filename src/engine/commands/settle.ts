@@ -91,8 +91,8 @@ export async function settle(engine: Engine, request: SettleRequest): Promise<Se
       const jitter = kind === 'nack' ? env.random() : 0;
       const isStoreFull = 'payload' in input && engine.store.isFull();
       if (!isValid) results[kind][index] = refused(String(input.leaseId), 'lease-invalid');
-      // If the topic is known to have no tasks, refuses the report without a read. Otherwise forged lease ids could
-      // make the engine load any number of topics (Q10).
+      // Refuses the report without a read if the topic is known to have no tasks. Otherwise forged lease ids could make
+      // the engine load any number of topics (Q10).
       else if (engine.hasNoTasks(token.place.topic)) results[kind][index] = refused(input.leaseId, 'lease-lost');
       else items.push({ kind, index, input: copyInput(input), token, receivedAt, jitter, isStoreFull });
     });
@@ -148,10 +148,7 @@ function largeRowBytesOf({ state }: Engine, { token: { place } }: Item): number 
 /** Reports count as long work if their large rows exceed this fraction of a step's limit. */
 const LONG_WORK_OF_STEP = 1 / 8;
 
-/**
- * Whether reports rewrite so much that they count as long work. The size of a call does not tell: a small one can
- * extend many large tasks (Q10).
- */
+/** Whether the reports rewrite enough to count as long work. A small call can extend many large tasks (Q10). */
 const rewritesMuch = (engine: Engine, items: readonly Item[]): boolean =>
   items.reduce((sum, item) => sum + largeRowBytesOf(engine, item), 0) > engine.steps.bytes * LONG_WORK_OF_STEP;
 
@@ -224,9 +221,8 @@ function settleStep(engine: Engine, items: readonly Item[], maxItems: number) {
 }
 
 /**
- * Keeps an ordered topic in order after a refused report has left its task leased. If the call also acks later tasks of
- * the same lease call, this function releases them. Otherwise they would be completed before the task of the refused
- * report, which may run again.
+ * Releases the later tasks of a lease call in an ordered topic, if a refused report has left its task leased and an ack
+ * follows. Otherwise those tasks would be completed before the refused one, which may run again.
  */
 function keepOrder(engine: Engine, items: readonly Item[], refusedAt: number, now: number): void {
   const { kind, token } = items[refusedAt]!;
@@ -246,7 +242,7 @@ function replacedBytesOf(state: State, { token: { place }, input }: Item): numbe
 }
 
 /**
- * Estimates the most bytes of task rows that one report can change. In an ordered topic, a nack or a release also
+ * Estimates the maximum bytes of task rows that a report changes. In an ordered topic, a nack or a release also
  * releases the later tasks of its lease call. So the estimate then includes all leased tasks of the topic.
  * @param counted the ordered topics whose leased tasks the step already includes
  */

@@ -21,10 +21,7 @@ export const KEPT_MS = 60_000;
 const OVERLAPPING_MS = KEPT_MS + INTERVAL_MS;
 /** The maximum number of topics, of prefixes and of workers in an interval. */
 const TRACKED = 1_000;
-/**
- * The number of busiest topics, and of busiest prefixes, that an interval reports and carries over to the next
- * interval.
- */
+/** An interval reports this many top topics and as many prefixes, and carries them over to the next interval. */
 const REPORTED = 100;
 export const TOPICS_OF_WORKER = 5;
 

@@ -5,7 +5,7 @@ import { attemptsOf } from './scopes.ts';
 
 /** A duration counts as slower if it has grown by at least this factor, and by at least `ms`. Less is noise. */
 const SLOWER = { factor: 1.5, ms: 50 };
-/** The thresholds that replace `SLOWER` for a sample of fewer than `attempts` attempts, whose percentiles vary more. */
+/** Replaces `SLOWER` for samples smaller than `attempts`, because their percentiles vary more. */
 const FEW = { attempts: 10, factor: 3, ms: 1_000 };
 /** The width of a confidence interval on each side, in standard deviations. */
 const DEVIATIONS = 3;

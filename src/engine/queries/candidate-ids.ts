@@ -1,6 +1,6 @@
 /**
- * Candidates are the ids of a log that may hold a task in the state that `listTasks` asks for. They let the list skip
- * settled tasks, which pile up after the completion cursor while one retry holds that cursor back.
+ * Candidates are the ids in a log that may match the state filter of `listTasks`. They let the list skip settled tasks,
+ * which pile up while a retry holds the completion cursor back.
  */
 import type { TaskState } from '../../api/queue.ts';
 import type { Engine } from '../engine.ts';

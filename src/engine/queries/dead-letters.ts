@@ -22,7 +22,7 @@ const READ_OF_TOPIC = 1_000;
  * old failure cannot hide a new one.
  */
 const READ_OF_RECENT = 20;
-/** A summary skips the ids of discarded or redriven dead letters. Skipping this many counts as one read in `READ`. */
+/** Skipping this many discarded or redriven dead letters costs one read of the budget `READ`. */
 const GONE_PER_READ = 20;
 const GROUPS = 100;
 const TOPICS_OF_GROUP = 10;

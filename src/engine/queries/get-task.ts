@@ -26,12 +26,12 @@ import {
 } from '../state/transitions.ts';
 
 /**
- * Above this many `decodedBytes`, `describeTask` lets other calls run before it parses the task, because parsing blocks
- * the event loop. This applies only if a tenant has called lately (`env.isTenantActive`).
+ * `describeTask` yields before it parses more than this many `decodedBytes`, because parsing blocks the event loop.
+ * This applies only if a tenant has called lately (`env.isTenantActive`).
  */
 const OWN_STEP_BYTES = 512 * 1024;
 
-/** Returns a task by its id. @throws QueueError `task-not-found` */
+/** @throws QueueError `task-not-found` */
 export const getTask = (engine: Engine, name: string, id: string): Promise<TaskInfo> =>
   describeTask(engine, name, (topic, now) => find(engine.state, topic, id, now));
 

@@ -23,7 +23,7 @@ interface Step {
 export interface Ring {
   /** The recorded time intervals, the oldest first. */
   readonly steps: readonly Step[];
-  /** Up to this time, a missing interval means an idle queue. Later intervals may just not be recorded or read yet. */
+  /** A missing interval before this time means an idle queue. A later one may not be recorded or read yet. */
   readonly knownUntil: number;
 }
 
@@ -57,8 +57,7 @@ export async function history(engine: Engine, scope: string, span: HistorySpan =
   checkTopics(scope);
   if (!HISTORY_SPANS.includes(span)) throw invalid('/span', span, `one of ${HISTORY_SPANS.join(', ')}`, '1d');
   const { steps: ring, knownUntil } = await readRing(engine, span);
-  // Concurrent callers share one read in `readRing`, so they all resume together. This pause keeps them from building
-  // all their answers in one event loop turn.
+  // Pauses, so that the callers who share one `readRing` do not all build their answers in one event loop turn.
   await engine.topicScan.checkedPause(scope);
   const { stepMs, steps } = RINGS[span];
   const until = Math.max(knownUntil, stepOf('5m', engine.env.now() - LATE_MS));

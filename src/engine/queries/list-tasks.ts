@@ -159,7 +159,7 @@ async function fill(engine: Engine, page: Page, reader: Reader, from: string): P
       return reader.after(rows[last]!);
     }
     at = rows.length < read.rows.length ? reader.after(rows.at(-1)!) : read.next;
-    // Ids whose rows are deleted count as read too. Otherwise a page could go through any number of them.
+    // Counts deleted rows as read too. Otherwise a page could scan any number of their ids.
     page.readRows += at === null ? rows.length : count;
   }
   return null;
@@ -286,8 +286,8 @@ export const previewOf = (topic: Topic, task: AnyTask, now: number, text = ''): 
 });
 
 /**
- * Returns the start of a payload, or the part around the match of `text` if the start would not show that match. For a
- * binary payload, or a large one that is not loaded, returns its size.
+ * Returns the start of a payload, or the part around `text` if the match lies further on. For a binary payload, or a
+ * large one that is not loaded, returns its size.
  */
 function excerptOf({ payload }: AnyTask, text: string): string {
   if (typeof payload !== 'string' || isContentRef(payload)) return `${contentBytes(payload)} bytes`;
@@ -341,8 +341,7 @@ function readerOf(engine: Engine, log: Log, order: ListRequest['order'], state: 
   const read: Reader['read'] = async (at, count) => {
     let to = (lastBefore(candidates, Number(at)) ?? -1) + 1;
     while (isHole(to - 1)) to -= ((to - 1) % size) + 1;
-    // Raises `from` until the range fits into one read. Of a longer range, `readTasks` returns only the oldest tasks,
-    // so the list would skip the newest.
+    // Limits the range to one read. `readTasks` truncates a longer range, so the list would skip its newest tasks.
     const from = Math.max(low, to - Math.min(count, rowsWithinBytes(log, Math.max(low, to - count))));
     return { rows: (await between(from, to)).rows.toReversed(), next: from > low ? String(from) : null };
   };

@@ -1,6 +1,5 @@
 /**
- * An overview lists the top topics for each sort order. It reads their counts, and the totals that the store keeps for
- * prefixes, at the same moment.
+ * An overview lists the top topics for each sort order. It reads their counts and the prefix totals at the same moment.
  */
 import {
   type Overview,

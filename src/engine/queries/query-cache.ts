@@ -8,11 +8,9 @@ import { KeyedMutex } from '../util/keyed-mutex.ts';
  * time.
  */
 const CACHE_FACTOR = 10;
-/**
- * If the last scan took longer than this, callers do not wait for the next one. They get the previous result instead.
- */
+/** After a scan slower than this, callers get the stale result while the next scan runs. */
 const SLOW_MS = 50;
-/** The maximum age of a previous result that callers get while a new scan runs. */
+/** The maximum age of such a stale result. */
 const STALE_MS = 60_000;
 
 interface Entry {

@@ -23,7 +23,7 @@ export type KeyPrefixes = readonly string[] | null;
 
 /** The maximum number of topics that `largestTopics` returns: for tasks in any state, and for tasks in one state. */
 const MAX_LARGEST = { anyState: 5_000, oneState: 200 };
-/** With at most this many active topics, a scan is so short that its result is not cached. */
+/** Scans bypass the cache up to this many active topics, because they are short. */
 const MAX_UNCACHED_TOPICS = 1_000;
 /**
  * The extra weight of a dead letter when a search ranks topics by size. A search for an id reads only the top topics,

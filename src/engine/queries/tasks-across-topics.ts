@@ -59,7 +59,7 @@ class Collector {
   }
 
   /**
-   * Drops the tasks that are too old for the answer, except one, which shows that there are more.
+   * Keeps the newest `limit + 1` tasks. The extra task shows that there are more.
    * @returns the change time of the oldest task that fits into the answer. Null: the answer has room for more tasks
    */
   trim(): number | null {

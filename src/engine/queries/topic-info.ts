@@ -21,10 +21,7 @@ import { frontOf, readySinceOf, waitingSince } from './longest-wait.ts';
 const BUSIEST = 20;
 /** The maximum number of open task ids that `cursors` lists for each priority. */
 const OPEN_SHOWN = 100;
-/**
- * To find the lowest open ids, `cursors` sorts only this many: those that were leased first. That suffices, because a
- * log's tasks are first leased in the order of their ids.
- */
+/** `cursors` sorts only this many open ids. The first are the lowest, because first leases follow id order. */
 const OPEN_SORTED = 10_000;
 
 /** Describes a topic or a prefix. @throws QueueError `topic-not-found` if the topic never had a task or a setting */

@@ -30,7 +30,7 @@ export class TopicScan {
   readonly #env: Pick<Environment, 'monotonic' | 'checkQueryTime'>;
   /** When the oldest ready task became ready, as of the last scan. Null: no task was ready. */
   #readySince: number | null = null;
-  /** Limits long queries to one place in the step scheduler's queue. The other queries wait here (see `pause`). */
+  /** Admits one long query at a time to the step scheduler's queue (see `pause`). */
   readonly #pauses = new FairSemaphore(1);
   /** The running calls of `whileRescheduling`. Each covers the topics whose names start with `begin`. */
   readonly #reschedules = new Set<{ readonly begin: string }>();
@@ -139,7 +139,7 @@ export class TopicScan {
     return -1;
   }
 
-  /** Records when the oldest ready task became ready, as a scan of all topics has found. `readySince` returns it. */
+  /** Caches the value for `readySince`, as found by a scan of all topics. */
   noteReadySince(since: number): void {
     this.#readySince = finite(since);
   }

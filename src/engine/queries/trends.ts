@@ -119,8 +119,8 @@ function latestWork(all: readonly Step[], lastEnded: number, enough: number): La
   const work = workOf(latest);
   if (ready + leased > 0 || lastRunAt >= stepOf('7d', lastEnded))
     return work.from > lastEnded - LATEST.withinMs ? { ...work, steps: latest } : work;
-  // The work is finished, so this extends the sample back to the start of its first hour. The baseline from
-  // `nearestHours` has whole hours too. Otherwise the end of today's job would be compared with all of yesterday's job.
+  // Extends the sample of a finished job back to the start of its first hour, because `nearestHours` uses whole hours.
+  // Otherwise the trend would compare the end of today's job with all of yesterday's job.
   return workOf(steps.filter(({ startsAt }) => startsAt >= stepOf('7d', work.from)));
 }
 

@@ -142,8 +142,7 @@ const leasesOf = (engine: Engine, topic: Topic): Blocker['leases'] =>
 
 function nothingReady(topic: Topic): Blocker {
   const { delayed, leased, dead } = topic.counts();
-  // Delayed tasks are in two places: in the delayed tier, and, as retries with a short back-off, among a log's open
-  // tasks.
+  // Checks the delayed tier and each log's open tasks, where retries with a short back-off wait.
   const dueTimes = topic.logs
     .flatMap((log) => (log.tier === DELAYED_TIER ? log.wakeAt : log.delayed > 0 ? log.open?.earliest() : null) ?? [])
     .filter((at) => at < HELD);
@@ -195,7 +194,6 @@ function positionBlockers(state: State, topic: Topic, task: AnyTask, isBlocked: 
   return [{ code: 'behind-others', detail, until: null, remedy, leases: [] }];
 }
 
-/** The code, the explanation and the remedy of a limit. */
 function limitBlocker(
   topic: Topic,
   prefixes: Readonly<Record<string, string>>,
