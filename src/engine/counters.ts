@@ -36,7 +36,7 @@ export interface Statistics {
 /**
  * Counts the change of a task's row in the counters and the metrics.
  * @param before null if the row is new
- * @param by 1 to count the change, -1 to take it back in a rollback
+ * @param by 1 to count the change, -1 to undo it in a rollback
  */
 export function countTransition(statistics: Statistics, before: TaskRow | null, after: TaskRow, by: 1 | -1): void {
   const { counters, measures } = statistics;

@@ -82,8 +82,8 @@ export class DerivedState implements StateObserver {
 
   onTopicChanged(topic: Topic): void {
     this.#engine.leases.recharge(topic);
-    // Skips the scheduler if the decision has only updated index entries. A parked topic is the exception, because the
-    // feeder may have missed it under its old entries. The scheduler then unparks it, or has the feeder search again.
+    // Skips the scheduler if only index entries have changed, unless the topic is parked. The feeder may have missed a
+    // parked topic under its old entries, so the scheduler unparks it or has the feeder search again.
     if (topic.isParked || !this.#engine.indexEntries.isUpdating) this.#engine.scheduler.update(topic);
   }
 
@@ -123,8 +123,7 @@ export class DerivedState implements StateObserver {
       state.quarantine(topic, (error as Error).message);
     }
     // Parks a topic that was loaded with ready tasks, so that it cannot overtake other topics that wait for the feeder.
-    // The exception is a shard whose active topics are all in memory. The feeder skips such a shard, and so would never
-    // unpark the topic.
+    // A fully loaded shard parks nothing: the feeder skips such a shard, and would never unpark the topic.
     topic.isParked = topic.hasReady(null) && !this.#engine.shards.loaded.has(topic.shard);
     state.residents.update(topic);
     leases.recharge(topic);

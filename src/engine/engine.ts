@@ -121,7 +121,7 @@ export interface EngineListeners extends Listeners {
   schedulesDue(names: readonly string[]): void;
   /** See `EvictionEvents.canPostpone`. */
   canPostpone(topic: string): boolean;
-  /** A topic is evicted although it may have due work. The services must drop it, or their queues would grow. */
+  /** A topic is evicted with due work (shed). The services must dequeue it, or their queues would grow. */
   shed(topic: string): void;
   /** These shards have due timers in the stored timer index, which the timer reader must read. */
   shardsDue(shards: readonly number[]): void;
@@ -136,7 +136,7 @@ export interface EngineListeners extends Listeners {
 interface ExecuteOptions {
   /** The maximum bytes of large rows to load. On a remote store, it also limits the bytes to write. */
   readonly maxBytes?: number | undefined;
-  /** Learns the size of each run of the decision, and may delay the next run (see `WriteWindow`). */
+  /** Receives the size of each run of the decision, and may delay the next run (see `WriteWindow`). */
   readonly pacer?: Pacer;
   /**
    * True if earlier steps of the same work may be durable. The write throttle then waits without a time limit, because
@@ -179,8 +179,8 @@ export class Engine {
   /** The timer for the next firing of each schedule. */
   readonly schedules: TimerQueue<string>;
   /**
-   * Keeps a schedule from changing while it fires. Message ids are unique only within a topic. So if the schedule got
-   * another topic, a repeated firing would enqueue its task a second time.
+   * Keeps a schedule from changing while it fires. Message ids are unique only within a topic, so a firing that is
+   * retried after a change of topic would enqueue a duplicate.
    */
   readonly scheduleLocks = new KeyedMutex();
   /** A timer for each prefix that has no settings left. When it fires, the prefix cleaner frees the prefix's row. */
@@ -318,8 +318,7 @@ export class Engine {
           else writtenBytes += trimBytes(state, this.store.trimRows) + scatterBytes(state);
           if (this.steps.areShort) writtenBytes += rewriteBytes(state, this.steps.bytes);
           if (needsCommit(answer) || !commits.isRemote) await commits.join(writtenBytes);
-          // Starts a commit without waiting for it. It is needed to store the changes, or to free memory: eviction runs
-          // only after commits.
+          // Starts a commit without waiting for it, to store the changes or to trigger eviction.
           else if (state.hasChanges || (loads > 1 && state.residents.isOverBudget)) void commits.join(writtenBytes);
           return answer;
         }
@@ -358,7 +357,7 @@ export class Engine {
    * Like `execute`, for a list of items. If they need more than `KNOBS.stepBytes` of large rows, it splits them into
    * steps, each with its own decision and commit.
    * @param decide returns one result for each item of a step. `earlier` has the results of all items before the step
-   * @param shouldRetry is asked after a step has failed. It must return true only a bounded number of times
+   * @param shouldRetry decides whether to retry a failed step. It must limit the number of retries
    * @param maxItems the most items in one step
    * @throws the errors of `execute` for the first step. If a later step fails, QueueError `outcome-unknown`, because
    * the earlier steps are durable
@@ -460,8 +459,8 @@ export class Engine {
     const eviction = this.state.residents.handOver(isLost, KNOBS.evictionsPerTurn);
     const evictSome = (isFirstStep = false): void => {
       if (!eviction.next().done) this.env.soon(evictSome);
-      // Wakes all waiting lease calls when the eviction is done. A call examines only the first ready topics. If those
-      // all belonged to the lost shards, the call is waiting although other topics have tasks.
+      // Wakes all waiting lease calls when the eviction is done. A call checks only the first ready topics. If those
+      // were all in lost shards, it has missed the tasks of other topics.
       else if (!isFirstStep) this.scheduler.waiters.wakeAll();
     };
     evictSome(true);
@@ -520,9 +519,8 @@ export class Engine {
   }
 
   /**
-   * Starts another commit, which serves the remaining woken lease calls. It uses `sendNow`, so that other calls cannot
-   * fill that commit first. At most one such commit is pending. Each may schedule the next, so otherwise they could
-   * multiply (Q10).
+   * Schedules another commit to serve the remaining woken lease calls. `sendNow` keeps other calls from filling it
+   * first. Only one is pending at a time, because each may schedule the next, and they could multiply (Q10).
    */
   #serveSoon(): void {
     if (this.#isServePending) return;
@@ -541,8 +539,8 @@ export class Engine {
       this.scheduler.waiters.wakeAll();
     }
     const { residents } = this.state;
-    // While commits fail, gives up after finding `KNOBS.stepRows` topics that cannot be evicted. Many topics need a
-    // commit before their eviction, and checking all of them each time would be slow.
+    // While commits fail, stops after `KNOBS.stepRows` topics that cannot be evicted. Many topics need a commit before
+    // their eviction, so a full scan would be slow.
     const maxKept = this.commits.isFailing ? KNOBS.stepRows : Number.POSITIVE_INFINITY;
     residents.evict(this.commits.oldestInFlight, true, maxKept);
     // Running calls pin their rows in the cache, which can keep memory over budget. In that case, requests a commit

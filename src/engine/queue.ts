@@ -193,7 +193,7 @@ export class EngineQueue extends QueueBase implements Queue {
   }
 
   /**
-   * Lets another server wait until this one has ready tasks for a lease request.
+   * Waits until this server has ready tasks for a peer's lease request.
    * @returns the number of ready tasks by tier, or an empty list after a time-out
    */
   ready(request: LeaseRequest): Promise<readonly number[]> {
@@ -335,7 +335,7 @@ export class EngineQueue extends QueueBase implements Queue {
   }
 
   /**
-   * Stops once `delivered` resolves. No lease runs out meanwhile, because the HTTP server accepts no more reports.
+   * Stops once `delivered` resolves. Starts a lease grace first, because the HTTP server accepts no more reports.
    * @param delivered resolves when the HTTP server has sent or released all tasks that it has leased
    */
   stopAfter(delivered: Promise<void>): Promise<void> {
@@ -358,7 +358,7 @@ export class EngineQueue extends QueueBase implements Queue {
     );
   }
 
-  /** Stores how far the timer index was read, so that the next program need not read that part again. */
+  /** Stores how far the timer index was read, so that the next start can skip that part. */
   storeTimerPositions(): Promise<void> {
     return this.#run(() => this.#engine.timerReader.storePositions());
   }
@@ -368,7 +368,7 @@ export class EngineQueue extends QueueBase implements Queue {
     this.#engine.leaseGrace.afterOutage();
   }
 
-  /** Whether a call or a service is at work. `stop` waits for those. */
+  /** Whether a call or a service step is running. `stop` waits for them. */
   get isBusy(): boolean {
     return this.#running > 0;
   }

@@ -1,12 +1,12 @@
 /**
- * The messages between the two halves of the completion scanner. The first half reads all checkpoints, and sends each
- * log that may need a repair (a suspect) to the log's owner. The second half, the owner's rescuer, looks for symptoms
- * in that log, repairs them, and counts the repairs.
+ * The messages between the two halves of the completion scanner. The scanner reads all checkpoints, and reports each
+ * active log (a suspect) to its owner. The owner's rescuer looks for symptoms in that log, repairs them, and counts the
+ * repairs.
  */
 import type { ScannerStatus } from '../api/types.ts';
 import type { CheckpointRow, KeyOf } from '../storage/tables.ts';
 
-/** An active log that may need a repair, and what the completion scanner has found in it. */
+/** An active log, healthy or not, with the completion scanner's findings. */
 export interface Suspect extends KeyOf<'checkpoint'> {
   /** Open tasks whose lease, back-off or time to live is over. */
   readonly stalledIds: readonly number[];

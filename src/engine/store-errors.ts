@@ -17,8 +17,8 @@ export function toQueueError(error: unknown): unknown {
 }
 
 /**
- * Wraps the error of a call as `outcome-unknown`, for a call that has already committed some changes. The original
- * error, such as `store-unavailable`, could tell clients that nothing was written, and they would repeat the call.
+ * Wraps the error of a partly committed call as `outcome-unknown`. The original error, such as `store-unavailable`,
+ * could tell clients that nothing was written, and they would repeat the call.
  */
 export const partlyDone = (cause: unknown): QueueError => new QueueError('outcome-unknown', undefined, [], cause);
 
@@ -33,7 +33,7 @@ export function stopIfAborted(signal: AbortSignal | undefined): void {
   throw new QueueError('outcome-unknown', detail, [], signal.reason);
 }
 
-/** The errors of an outage or an overload that tell the caller that nothing was written. */
+/** The outage and overload errors that mean that nothing was written. */
 const NOTHING_WRITTEN: ReadonlySet<string> = new Set([
   'store-unavailable',
   'not-owner',

@@ -2,7 +2,7 @@
 import { type Measures, measured } from '../api/measures.ts';
 import type { Store } from '../storage/store.ts';
 
-/** Wraps a store. @param clock returns monotonic milliseconds */
+/** @param clock returns monotonic milliseconds */
 export function timedStore(store: Store, measures: Measures, clock: () => number): Store {
   const call = <T>(name: string, make: () => Promise<T>): Promise<T> => measured(measures.storeCall(name), clock, make);
   const { description, shards, segmentSize, trimRows, largeBytes, file, writeAhead, checkpoints } = store;

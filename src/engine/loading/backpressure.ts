@@ -1,10 +1,10 @@
 /**
- * Backpressure on decisions that load topics, while topics with due work overfill the memory (Q10). Any call can bring
- * such a topic into memory. Eviction normally sheds the surplus (`state/residents.ts`). Backpressure covers what it
- * cannot shed, such as the topics on which a service has begun, perhaps on a failing partition.
+ * Backpressure delays decisions that load topics, while topics with due work overfill the memory (Q10). Any call can
+ * load such a topic, and eviction normally sheds the surplus (`state/residents.ts`). But it cannot shed a topic that a
+ * service is working on, which may take long if a partition is failing.
  *
- * The tenant that has caused this would also take all room that becomes free. So the waiting calls take turns by their
- * prefixes, and each turn admits one topic. Another tenant's small call then waits only for a few turns.
+ * Waiting calls take turns by prefix, and each turn admits one topic. Otherwise the tenant that has filled the memory
+ * would take all freed room. Another tenant's small call waits only for a few turns.
  */
 import { QueueError } from '../../core/errors.ts';
 import { FairSemaphore } from '../../core/fair-semaphore.ts';
@@ -34,7 +34,7 @@ export class Backpressure {
     this.#engine = engine;
   }
 
-  /** While commits fail, a wait would free no memory. The engine then refuses loads instead. */
+  /** False while commits fail, because waiting would free no memory. The engine then refuses loads. */
   get #isOn(): boolean {
     const { memory, commits } = this.#engine;
     return memory.isOverfullOfDueWork && !commits.isFailing;
@@ -42,7 +42,7 @@ export class Backpressure {
 
   /**
    * Whether a decision must call `untilRoomFor` before it loads the rows of a cache miss. Background loads (`maySkip`)
-   * never wait, because they bring the timers and ready tasks of other tenants.
+   * never wait, because the timers and leases of other tenants depend on them.
    */
   holdsBack(miss: CacheMiss): boolean {
     return this.#isOn && miss.topicRequests.some(({ maySkip }) => !maySkip);
@@ -59,7 +59,7 @@ export class Backpressure {
     const topics = [...new Set(miss.topicRequests.map(({ topic }) => topic))];
     for (let turns = 0; this.#isOn; turns++) {
       const missing = topics.filter((name) => !state.topics.has(name));
-      // Ignores the turns at the hard limit, which the memory reaches if the services make no progress at all.
+      // Admits no topic above the hard limit. The memory reaches it if the services make no progress.
       if (missing.length <= (memory.isOverfull() ? 0 : turns)) return;
       await this.#turns.run(missing[0]!, () => this.#takeTurn(deadline));
       // Resumes the waiting calls one by one. Together they would stall the server, and overfill the memory further.

@@ -19,7 +19,7 @@ class TopicsDamagedError extends StoreDamagedError {
 export const damageIn = (topic: string, fault: string): StoreDamagedError =>
   new TopicsDamagedError(new Map([[topic, fault]]), new StoreDamagedError(fault));
 
-/** The fault of each topic that an error names as damaged. Empty for all other errors. */
+/** The damaged topics that an error names, each with its fault. Empty for other errors. */
 export const faultsOf = (error: unknown): ReadonlyMap<string, string> =>
   error instanceof TopicsDamagedError ? error.faults : new Map();
 

@@ -302,8 +302,8 @@ export class Loader {
    * Runs `read` with the cache pinned, and passes the result to `adopt`. If this server has handed over shards
    * meanwhile, it discards the result, because the new owner may have changed the rows. It also discards the result if
    * the cache has ended the pin early (`Pin.isBroken`).
-   * @param keys the rows to read, or their topics. Each read checks their owner itself, because a shard may have left
-   *   since the caller's last `await`. A cached row of another server would be stale when its shard returns
+   * @param keys the rows to read, or their topics. Ownership is checked here, because a shard may have moved since the
+   *   caller's last `await`. A row cached after that would be stale when the shard returns
    * @throws QueueError `not-owner`
    */
   async #read<T>(
@@ -440,8 +440,8 @@ export class Loader {
   }
 
   /**
-   * Reads the prefix rows of topics, without making the prefixes resident. A prefix leaves memory only when its last
-   * topic is evicted. So if it became resident here and its topics then failed to load, it would stay for ever.
+   * Reads the prefix rows of topics, without making the prefixes resident. A prefix is evicted only with its last
+   * topic, so it would leak if its topics failed to load.
    * @returns a lookup for the row of a prefix that is not resident. It returns null if there is no such row
    */
   async #readPrefixes(names: readonly string[]): Promise<RowOfPrefix> {

@@ -65,7 +65,7 @@ export class SlowLoads {
   }
 
   /**
-   * Waits for the slow loads of these topics, if they have any.
+   * Waits for any slow loads of these topics.
    * @param maySkip whether to stop waiting for a load that has run for `KNOBS.slowLoadMs`
    * @throws TopicsLoadingError with the skipped topics; the errors of the loads
    */

@@ -13,8 +13,8 @@ import type { Pin, RowCache } from '../state/row-cache.ts';
 import type { Loader } from './loader.ts';
 
 /**
- * How often a call may reload rows that lost their protection from eviction (`Pin.isBroken`) before it fails. A call
- * that loses several topics at once fails sooner, because it probably names more topics than fit into memory.
+ * How often a call may reload its rows after a broken pin (`Pin.isBroken`) before it fails. A call that loses several
+ * topics at once fails sooner, because it probably names more topics than fit into memory.
  */
 const MAX_BROKEN_PINS = { severalTopics: 2, otherwise: 20 };
 const DOES_NOT_FIT =
@@ -84,8 +84,8 @@ export class WorkingSet {
    * Releases the reservation before a wait for a slow load, or for another call's write of large content. Other calls
    * may need the memory. A call keeps its reservation during its own write, because the write holds the loaded rows.
    *
-   * The call also keeps it if it must repeat a slow load. Otherwise it could livelock: it would lose the topic while it
-   * waits for memory, and lose the memory while it waits for the topic.
+   * A call that must repeat a slow load keeps its reservation too. Otherwise it could livelock: it would lose the topic
+   * while it waits for memory, and lose the memory while it waits for the topic.
    */
   #releaseBeforeLongWait(requests: readonly LoadRequest[]): void {
     const isSlow = requests.some((request) => this.#loader.awaitsSlowLoad(request));

@@ -1,6 +1,6 @@
 /**
- * The feed cache holds the recently used feeds (`prefix-feed.ts`). It also limits how many of them run a step, which is
- * a read of the active index, at the same time.
+ * The feed cache holds the recently used feeds (`prefix-feed.ts`). It also limits their concurrent steps (reads of the
+ * active index).
  *
  * One lease call can need a thousand feeds. So each API key gets only a share of the cache and of the concurrent steps
  * (Q10). A feed counts towards the key whose call created it.
@@ -20,7 +20,7 @@ const CONCURRENT_STEPS = { all: 4, ofKey: 2 };
  * for resident topics.
  */
 const NAMES = { bytes: 660, share: 1 / 4 };
-/** The cache adds up the sizes of its feeds again when they may have grown by this share of its capacity. */
+/** The cache recounts the sizes of its feeds when they may have grown by this share of its capacity. */
 const RECOUNT_SHARE = 1 / 16;
 
 /** One API key's share of the concurrent index reads (`steps`) and of the cache. */
@@ -34,7 +34,7 @@ interface KeyShare {
 export class FeedCache {
   readonly #feeds = new Map<string, Feed>();
   readonly #byPrefix = new PrefixIndex<Feed>();
-  /** The feeds that `#byPrefix` lacks until their index read has ended, so that changes of topics skip them. */
+  /** The feeds removed from `#byPrefix` until their index read ends, so that topic changes skip them. */
   readonly #detached = new Set<Feed>();
   readonly #byKey = new Map<string, KeyShare>();
   /** The API key that each feed counts towards. An evicted feed keeps its entry, because it may still be reading. */
@@ -43,10 +43,7 @@ export class FeedCache {
   /** When each feed was last used, as a value of `#uses`. */
   readonly #usedAt = new WeakMap<Feed, number>();
   #uses = 0;
-  /**
-   * The capacity, in topic names. The names need their own budget, because feeds keep them after an eviction of their
-   * topics.
-   */
+  /** The capacity, in topic names. Names need their own budget, because feeds keep those of evicted topics. */
   readonly #capacity: number;
   /** An upper bound for the number of names that were added since `makeRoom` last added up the feeds' sizes. */
   #growth = 0;
@@ -62,8 +59,8 @@ export class FeedCache {
 
   /**
    * Returns the feeds whose prefix matches a topic. Each change of the topic may have to update all of them. To bound
-   * that work, this method evicts feeds if there are more than `KNOBS.feedsPerTopic` (Q10). It only detaches a feed
-   * that reads or waits to read, because calls need the result.
+   * that work, this method evicts feeds if there are more than `KNOBS.feedsPerTopic` (Q10). A feed with a running or
+   * queued read is detached instead, because calls need its result.
    */
   of(topic: string): readonly Feed[] {
     const feeds = [...this.#byPrefix.of(topic)];
@@ -113,7 +110,7 @@ export class FeedCache {
   readonly sizeOf = ({ line, newcomers }: Feed): number =>
     Math.max(line.size + newcomers.size, this.#capacity / KNOBS.selections);
 
-  /** Runs a feed's index read once it is within two concurrency limits: that of its API key, and that of the server. */
+  /** Runs a feed's index read within the concurrency limits of its API key and of the server. */
   run(feed: Feed, step: () => Promise<void>): Promise<void> {
     const run = () => this.#steps.run(step);
     return this.#shareOf.get(feed)?.steps.run(run) ?? run();

@@ -210,14 +210,13 @@ export class Feeder {
   }
 
   /**
-   * Decides whether a leasable parked topic joins the ready topics at once, instead of waiting until a feed reaches it.
-   * It joins only if it is unlikely to overtake many other parked topics. That holds if, for one of its feeds:
+   * Decides whether to unpark a leasable topic at once, before a feed reaches it. The topic must be unlikely to
+   * overtake many parked topics, so one of its feeds must meet one of these conditions:
    * - Lease calls have found too few ready topics (`Feed.room`).
    * - The last index read has found nothing.
    * - All parked topics of the shard have been found.
    *
-   * If the topic has left a feed's queue with unused turns, it returns to that queue, and that feed does not count
-   * here.
+   * A topic that has left a feed's queue with unused turns rejoins that queue, and that feed is ignored.
    */
   admits(topic: Topic): boolean {
     const feeds = this.#feedsMissing(topic).filter((feed) => !feed.rejoin(topic));
@@ -269,8 +268,8 @@ export class Feeder {
   }
 
   /**
-   * Returns a lease call that waits although a parked log has ready tasks for it, and that no search or retry will
-   * wake. Used to detect lost wake-ups.
+   * Detects a lost wake-up. Returns a waiting lease call that no search or retry will wake, although a parked log has
+   * ready tasks for it.
    */
   strandedWaiter(topic: string, { tier, ready, lane }: Pick<Log, 'tier' | 'ready' | 'lane'>): Waiter | null {
     const { scheduler, commits } = this.#engine;
@@ -322,7 +321,7 @@ export class Feeder {
     this.retryTimer.stop();
   }
 
-  /** The feeds for whose prefix and tiers a topic has ready tasks, but which have not queued the topic. */
+  /** The feeds that match a topic's name and ready tiers, but have not queued it. */
   #feedsMissing(topic: Topic): readonly Feed[] {
     return this.#feeds.of(topic.name).filter((feed) => topic.hasReady(feed.tiers) && !feed.line.has(topic.name));
   }
@@ -332,7 +331,7 @@ export class Feeder {
     const waiting = feeds.filter(({ line }) => line.size > 0).sort((a, b) => a.servedAt - b.servedAt);
     const share = Math.ceil(count / waiting.length);
     const fronts: (readonly Topic[])[] = [];
-    // All queued topics of a feed may have ceased to be leasable. The loop then tries the next feed instead.
+    // Tries the next feed if none of a feed's queued topics is still leasable.
     while (waiting.length > 0 && fronts.length < count) {
       const found = forAll(waiting.splice(0, count - fronts.length), (feed) => this.#frontOf(feed, selection, share));
       fronts.push(...found.filter(({ length }) => length > 0));
@@ -367,7 +366,7 @@ export class Feeder {
     if (feed.stepping !== null) return feed.stepping;
     const { env, scheduler, topicScan } = this.#engine;
     const step = async (): Promise<void> => {
-      // One call can queue thousands of index reads, so they count as long work beside tenants (Q10).
+      // Yields to other calls while a tenant is active, because one call can queue thousands of index reads (Q10).
       if (env.isTenantActive?.()) await topicScan.pause(feed.prefix);
       // Fails at once during a shutdown. The shutdown waits for all lease calls, and they may have queued thousands of
       // index reads.
@@ -398,9 +397,8 @@ export class Feeder {
   }
 
   /**
-   * Wakes the calls that wait for a feed, after its index read has found a topic. Calls of other feeds may have emptied
-   * that topic meanwhile. The wake-up is needed even then, because only this feed's own calls drop the topic from its
-   * queue and start the next read.
+   * Wakes the calls that wait for a feed, after its index read has found a topic. It wakes them even if other calls
+   * have emptied that topic, because only this feed's calls dequeue the topic and start the next read.
    *
    * Wakes one call first. Wakes the others only if no new read has begun after `KNOBS.wokenCallMs`.
    */

@@ -117,7 +117,7 @@ export class IndexEntries {
     return this.#correctIf(mayWrite, topic);
   }
 
-  /** See `EvictionEvents.mayShed`. The topic needs a stored timer that the timer reader has yet to reach. */
+  /** See `EvictionEvents.mayShed`. The topic needs a stored timer ahead of the timer reader's position. */
   mayShed(topic: Topic, mayWrite: boolean): Verdict {
     if (topic.damage !== null || topic.row?.purging === 1) return 'no';
     const { env, timerReader } = this.#engine;
@@ -126,8 +126,8 @@ export class IndexEntries {
       (log.timerAt ?? NEVER) <= nextTick(Math.max(now, this.#dueAt(log, now, true)) + 1) &&
       log.lane === laneOf(log, topic.settings.ordered);
     if (topic.logs.every(isSound) && !timerReader.hasReached(topic)) return 'yes';
-    // Correcting the entries moves an overdue timer to the next tick. Skips that if the timer reader has passed that
-    // tick too, because it would never read the new timer.
+    // Skips the correction if the timer reader has passed the next tick. The correction would move an overdue timer to
+    // that tick, where the reader would never see it.
     return this.#correctIf(mayWrite && !timerReader.hasReached(topic, nextTick(now)), topic);
   }
 

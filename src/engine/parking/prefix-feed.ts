@@ -46,8 +46,8 @@ interface LineEntry {
 }
 
 /**
- * The result of reading an index page. `found`: it had a leasable topic. `skipped`: all its topics were left to the
- * next scan, because they entered the index after this one began (`KNOBS.listedLaterMs`).
+ * The result of reading an index page. `found`: it had a leasable topic. `skipped`: all its topics were too new
+ * (`KNOBS.listedLaterMs`), and were left to the next scan.
  */
 type PageOutcome = 'found' | 'skipped' | 'empty';
 
@@ -116,14 +116,14 @@ export class Feed {
     return (this.emptySteps < steps || (this.#isSkipping && this.#areSkippedLeasable)) && !this.isComplete;
   }
 
-  /** Removes a topic that is not leasable from the feed's queue. If it has begun its turns, it can `rejoin` later. */
+  /** Dequeues a topic that is not leasable. If it has used some of its turns, it can `rejoin` later. */
   drop(name: string): void {
     const [entry, topic] = [this.line.get(name), this.#engine.state.topics.get(name)];
     if (entry !== undefined && entry.turns > 0 && topic !== undefined) this.#interrupted.set(topic, entry);
     this.line.delete(name);
   }
 
-  /** Queues a topic again if `drop` has removed it in the middle of its turns. @returns whether it has rejoined */
+  /** Requeues a topic that `drop` has removed with turns left. @returns whether it has rejoined */
   rejoin(topic: Topic): boolean {
     const entry = this.#interrupted.get(topic);
     if (entry !== undefined) this.line.set(topic.name, entry);

@@ -1,6 +1,6 @@
 /**
- * The shards that a server serves. To begin serving a shard, it needs only two reads, however many topics the shard
- * has: one for the sums of its counts, and one for its first timers.
+ * The shards that a server serves. Taking over a shard needs only two reads, however many topics it has: one for the
+ * sums of its counts, and one for its first timers.
  *
  * If all active topics fit into memory, the server then loads them; this is the *warm-up*. A shard is *loaded* while
  * all its active topics are resident and none is parked. Leases in a loaded shard need no index.
@@ -33,8 +33,8 @@ export class Shards {
   readonly served = new Set<number>();
   readonly loaded = new Set<number>();
   /**
-   * The shards whose active topics `#warmUp` is loading. Each value is the array that was passed to `#warmUp`. It
-   * identifies the run, because a shard may leave and return while its old warm-up still reads.
+   * The shards that `#warmUp` is loading. Each value is the argument of `#warmUp`, and identifies that run. A shard may
+   * leave and return while its old warm-up is still running.
    */
   readonly #warming = new Map<number, readonly number[]>();
   /**
@@ -51,7 +51,7 @@ export class Shards {
     return this.loaded.size === this.served.size;
   }
 
-  /** Whether a shard is served, and its first timers have been read. Before that, overdue work is to be expected. */
+  /** Whether a shard is served, and its first timers have been read. Until then, overdue work is normal. */
   isEntered(shard: number): boolean {
     return this.served.has(shard) && !this.#entering.has(shard);
   }

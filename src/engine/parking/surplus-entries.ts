@@ -11,8 +11,8 @@ import type { ParkingContext } from './context.ts';
 const WAIT_MS = 100;
 
 /**
- * Deletes the surplus entries among those whose topics the caller has just loaded. It ignores errors, because the next
- * search finds the entries again.
+ * Deletes those `entries` that are surplus. The caller must have just loaded their topics. It ignores errors, because
+ * the next search finds the entries again.
  * @param lanes the lanes from which the entries were read, as a bit set. Default: all
  */
 export async function deleteSurplus(

@@ -1,13 +1,13 @@
 /**
- * The timer look-ahead lets other tenants overtake a backlog of due timers (Q10). The timer reader goes by time, so a
- * million due topics of one tenant would delay all later timers by minutes.
+ * The timer look-ahead lets other tenants overtake a backlog of due timers (Q10). The timer reader reads in time order,
+ * so a million due topics of one tenant would delay all later timers by minutes.
  *
  *     timer index:   │ loaded │ the backlog of one tenant │ other due timers │ not due yet
  *                             ▲ timer reader                                 ▲ look-ahead
  *
  * Reading an entry costs far less than loading its topic. So the look-ahead reads up to the present, keeps a fair
  * sample of the due timers, and loads those topics early. It stores nothing, and the timer reader still passes every
- * timer. So a timer that the look-ahead drops is only late.
+ * timer. So a dropped timer fires late, but is not lost.
  */
 import pMap from 'p-map';
 import { inFairOrder } from '../../core/fair-line.ts';

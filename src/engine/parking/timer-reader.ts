@@ -28,8 +28,8 @@ import { withAvailableTopics } from './with-topics.ts';
 const RETURN = { leastMs: 1_000, share: 0.1, mostMs: 60_000 };
 
 /**
- * The first pause before the reader stores its position, if it begins far behind. The pause doubles up to
- * `KNOBS.timerPositionMs`. So a program that lives only for a second keeps about half of its progress, or more.
+ * The initial interval between writes of the position, if the reader starts far behind. It doubles up to
+ * `KNOBS.timerPositionMs`. So even a process that runs for one second keeps about half of its progress, or more.
  */
 const FIRST_STORE_MS = 50;
 
@@ -164,7 +164,7 @@ export class TimerReader {
   willRetry(shard: number): boolean {
     const timers = this.#shards.get(shard);
     if (timers === undefined || !hasSkipped(timers)) return false;
-    // Does not count a retry that is scheduled far beyond the longest pause. That happens if the clock was set back.
+    // Ignores a retry that is scheduled far beyond the longest pause. That happens if the clock was set back.
     return (
       timers.loading.size > 0 || (this.#steps.get(shard)?.at ?? NEVER) < this.#engine.env.now() + 5 * RETURN.mostMs
     );
@@ -174,13 +174,13 @@ export class TimerReader {
     return this.#timersOf(topic.shard)?.fired.has(topic) ?? false;
   }
 
-  /** Whether the reader may have read a timer of a topic. If not, it will load the topic at that timer. */
+  /** Whether the reader may already have read a topic's timer. If not, that timer will load the topic. */
   hasReached(topic: Topic, timerAt = timerOf(topic)): boolean {
     const timers = this.#timersOf(topic.shard);
     return timers === undefined || compareTimers({ timerAt, topic: topic.name }, timers.reached) < 0;
   }
 
-  /** Forgets the fired timer of a topic that is shed. */
+  /** Stops tracking the fired timer of a shed topic. */
   untrack(topic: Topic): void {
     this.#shards.get(topic.shard)?.fired.delete(topic);
   }

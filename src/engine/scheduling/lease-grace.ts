@@ -69,8 +69,8 @@ export class LeaseGrace {
     const takenAt = this.#takenAt.get(shard) ?? NEVER;
     const dueAt = dueTime(row) ?? NEVER;
     const refusedAt = this.#refusedAt.peek(`${row.leaseId}.${row.topic}`) ?? this.#evictedAt.get(row.topic) ?? NEVER;
-    // No owner knows how much grace the earlier owners gave. So without this limit, a lease would never run out while
-    // its shard moves, or its server restarts, every few seconds.
+    // Gives no restart or failover grace to a long-overdue lease. An owner does not know of earlier grace periods, so
+    // repeated failovers or restarts could keep the lease alive for ever.
     const isAbandoned = dueAt + SETTLE_RETRY_MS < Math.max(takenAt, this.#restartedAt);
     if (isAbandoned) return refusedAt + LEASE_GRACE_MS;
     const outageAt = this.#commits.isLate ? this.#env.now() : Math.max(this.#outageAt, this.#stalledAt());
@@ -80,8 +80,8 @@ export class LeaseGrace {
   }
 
   /**
-   * Starts a grace period for one lease, after the store has failed its worker's report (such as an ack or an extend).
-   * This covers outages that affect only some topics.
+   * Starts a grace period for one lease, after a store error has failed its report (such as an ack or an extend). This
+   * covers outages that affect only some topics.
    */
   afterRefusal({ leaseId, place }: LeaseToken): void {
     this.#refusedAt.set(`${leaseId}.${place.topic}`, this.#env.now());
@@ -92,7 +92,7 @@ export class LeaseGrace {
     this.#outageAt = this.#env.now();
   }
 
-  /** Starts a grace period for shards that this server has just got. */
+  /** Starts a grace period for shards that this server has taken over. */
   afterTakeOver(shards: readonly number[]): void {
     for (const shard of shards) this.#takenAt.set(shard, this.#env.now());
   }

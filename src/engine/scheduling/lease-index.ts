@@ -17,7 +17,7 @@ export interface Lease extends Pick<TaskRow, 'topic' | 'tier' | 'id' | 'worker'>
   readonly key: string | null;
 }
 
-/** The leases of one API key. `bytes` is their memory, and that of the topics that they keep from being evicted. */
+/** The leases of one API key. `bytes` is the memory of these leases and of the topics that they pin. */
 interface Holdings {
   count: number;
   bytes: number;
@@ -42,7 +42,7 @@ export class LeaseIndex {
   add(log: Log, row: TaskRow): void {
     assertLease(row);
     const { tier, id, worker, leaseId, leasedAt } = row;
-    // Shares the topic's name. Each loaded row has a copy of its own, which the lease would keep in memory.
+    // Reuses the topic's name string. `row.topic` is a separate copy, which the lease would keep in memory.
     const lease = { topic: log.topic.name, tier, id, worker, leaseId, leasedAt, key: keyOfLease(leaseId) };
     const leases = this.#byLog.get(log) ?? new Map<number, Lease>();
     if (leases.size === 0) this.#byLog.set(log, leases);
@@ -94,14 +94,14 @@ export class LeaseIndex {
   }
 
   /**
-   * The number of leases, with at most `mostPerKey` of each API key. It leaves out the topics that a new owner has not
-   * loaded yet, because their keys are unknown.
+   * Counts the leases, at most `mostPerKey` for each API key. It omits topics that a new owner has not loaded yet,
+   * because their keys are unknown.
    */
   count(mostPerKey: number): number {
     return this.#size - (this.#size > mostPerKey ? this.#beyond('count', mostPerKey) : 0);
   }
 
-  /** The part of `pinnedBytes` that keys hold beyond `most` each. */
+  /** The total by which API keys exceed `most` pinned bytes each. */
   pinnedBytesBeyond(most: number): number {
     // The keys' parts overlap if they share topics, so their sum can be too high.
     return this.pinnedBytes > most ? Math.min(this.pinnedBytes - most, this.#beyond('bytes', most)) : 0;

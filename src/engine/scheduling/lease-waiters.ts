@@ -29,8 +29,8 @@ export interface Waiter {
   readonly isPeer: boolean;
   /**
    * Tries to lease.
-   * @returns whether the waiter is done, and can be removed. A promise: the waiter is done, but its call must decide
-   * again, usually after a read. The promise says whether the call has then leased tasks
+   * @returns whether the waiter is done, and can be removed. A promise means that it is done, but its call must decide
+   * again, usually after a read. It resolves to whether the call has leased tasks
    */
   serve(): boolean | Promise<boolean>;
   /** Runs once, when the waiter is removed. */
@@ -81,7 +81,7 @@ export class LeaseWaiters {
   /** The waiters that the running `serve` has tried. No topic wakes them again during that run. */
   readonly #tried = new Set<Waiter>();
   /**
-   * For each group, the bit set of the tiers for which it has no waiter left to wake. Without this cache, each of 1,000
+   * Caches, for each group, the tiers (a bit set) in which no waiter is left to wake. Without this cache, each of 1,000
    * ready topics would walk over the same waiters (Q10). Adding or serving a waiter clears it.
    */
   readonly #exhausted = new Map<Group, number>();
@@ -187,7 +187,7 @@ export class LeaseWaiters {
     if (isAffected === undefined) this.#markExhausted(groups, ALL_WOKEN);
   }
 
-  /** Like `wakeFor`, but wakes only the first waiter. @returns whether there are more */
+  /** Like `wakeFor`, but wakes only the first waiter. @returns whether others match */
   wakeFirstFor(topic: string, isAffected: (request: CheckedLease) => boolean): boolean {
     let hasWoken = false;
     for (const waiter of this.of(topic)) {

@@ -44,7 +44,7 @@ function logsWithin({ logs, settings }: Topic, tiers: Selection['tiers']): reado
   return excludesAny ? logs.filter(({ tier }) => tiers.has(tier)) : null;
 }
 
-/** The turns that a topic has left in the current round of the calls for these tiers. At least 1. */
+/** The round-robin turns that a topic has left for calls on these tiers. At least 1. */
 export function turnsLeft(topic: Topic, tiers: Selection['tiers']): number {
   const taken = (logsWithin(topic, tiers) ?? [topic]).map(({ turnsTaken }) => turnsTaken);
   return Math.max(1, topic.settings.weight - Math.max(0, ...taken));
@@ -90,7 +90,7 @@ export class ReadyTopics {
     this.#setTrees(topic, 0);
   }
 
-  /** Records that a topic has used some turns of a call for these tiers. After `weight` turns, it goes to the back. */
+  /** Counts the turns that a topic has used in a call for these tiers. After `weight` turns, it goes to the back. */
   countTurns(topic: Topic, tiers: Selection['tiers'], turns: number, undo: UndoLog): void {
     const logs = logsWithin(topic, tiers);
     for (const served of logs ?? [topic]) {

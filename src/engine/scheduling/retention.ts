@@ -32,8 +32,7 @@ const trimTime = (log: Log, { at, spanMs }: TrimMark): number =>
   at + Math.max(spanMs, windowMs(log)) + log.topic.settings.retentionMs;
 
 /**
- * When a trim mark is extended, its window reaches up to this far into the future. The settlements in that time then
- * need not update the mark.
+ * How far into the future an open trim mark's window is extended. Settlements in that time need not update the mark.
  */
 const SPAN_STEP_MS = 10_000;
 const spanUntil = (log: Log, at: number, now: number): number =>
@@ -156,7 +155,7 @@ export class Retention {
     this.#state.undo.set(log, 'marks', marks.length === 0 ? NO_MARKS : marks);
   }
 
-  /** Returns the trim marks, with a last one whose window includes `now`. It adds none if no task can be deleted. */
+  /** Returns the marks, with the last one opened or extended to cover `now`. Opens none if no task can be deleted. */
   #opened(log: Log, now: number, id: number): readonly TrimMark[] {
     const { marks } = log;
     const last = marks.at(-1);
@@ -169,8 +168,8 @@ export class Retention {
     const isNeeded =
       log.completionCursor > log.trimmed || this.#hasSegmentsBetweenCursors(log) || this.#lacksSegmentOf(log, mark, id);
     if (!isNeeded) return marks;
-    // A topic with leases cannot be evicted, so it must not grow when memory is tight (Q10). The new mark then takes
-    // over the tasks of the last one, which are deleted later. The first mark stays, so that deletion goes on.
+    // A topic with leases cannot be evicted, so it must not grow when memory is tight (Q10). The new mark then replaces
+    // the last one, which delays the deletion of its tasks. The first mark stays, so that deletion goes on.
     const mustNotGrow = marks.length > 1 && log.topic.hasLeases && this.#isTightOnLeases();
     return mustNotGrow ? marks.with(-1, { ...mark, kept: last!.kept }) : marks.concat(mark);
   }
@@ -183,8 +182,8 @@ export class Retention {
   }
 
   /**
-   * Whether a mark would have to keep the segment of a settled task, and does not. The completion cursor's own segment
-   * needs no entry, because only `TrimMark.to` leads to its deletion.
+   * Whether a settled task's segment must be added to the mark's `kept`. The completion cursor's segment needs no
+   * entry, because it is deleted only through `TrimMark.to`.
    */
   #lacksSegmentOf(log: Log, mark: TrimMark | undefined, id: number): boolean {
     const segment = this.#segmentOf(id);

@@ -51,7 +51,7 @@ export interface Listeners {
   delayedDue(topics: readonly string[]): void;
   waitingDue(topics: readonly string[]): void;
   trimsDue(topics: readonly string[]): void;
-  /** Topics were loaded whose purge is not finished. */
+  /** These topics were loaded with an unfinished purge. */
   purgesDue(topics: readonly string[]): void;
   /** A task has ended, or has become a dead letter. */
   settled(uid: string): void;
@@ -130,8 +130,8 @@ export class Scheduler {
     // hit the same cache miss.
     const undecided = async (topic: Topic, hasLeased: Promise<boolean>): Promise<void> => {
       if (await within(env, KNOBS.wokenCallMs, hasLeased, false)) offerAgain(topic);
-      // The woken call was too slow or leased nothing, so wakes all of the topic's waiters once. `offerAgain` could
-      // loop for ever among waiters that cannot lease from this topic.
+      // Wakes all of the topic's waiters once, because the woken call was too slow or leased nothing. `offerAgain`
+      // could loop for ever among waiters that cannot lease from this topic.
       else if (topic.isServed && this.isLeasable(topic, null)) this.waiters.wakeFor(topic.name);
     };
     this.waiters = new LeaseWaiters({ woken: on.woken, offerAgain, toldPeer, undecided });
@@ -166,8 +166,8 @@ export class Scheduler {
   }
 
   /**
-   * Sets the timer for a new delayed task. If the delayed promoter is running for the topic, it is told too, because it
-   * may have read its page before the task existed.
+   * Sets the timer for a new delayed task. Also notifies a running delayed promoter, which may have read its page
+   * before the task existed.
    */
   addDelayed({ name }: Topic, dueAt: number): void {
     this.timers.delayed.set(name, nextTick(dueAt));

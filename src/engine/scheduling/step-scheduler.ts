@@ -5,8 +5,8 @@
  *     turns of the event loop:  │ slice of steps │ rest │ rest │ rest │ slice of steps │ …
  *
  * - **A slice** starts steps one at a time until its time is up. So 100 purges delay a call no more than one does.
- * - **A rest** is a pause without steps. It spans the turns that a call needs, so a call waits for only one slice. On
- *   an idle server, these turns take microseconds.
+ * - **A rest** is a pause without steps. It lasts enough turns for a call to finish, so a call waits for only one
+ *   slice. On an idle server, these turns take microseconds.
  * - **On a busy server**, slices grow and rests end early, so that services keep up with the calls.
  * - **Tenants take turns**, by the prefixes of their topics. If a tenant has called lately (is *active*), slices and
  *   steps are short. That keeps its calls fast, but about halves the speed of long work.

@@ -32,10 +32,10 @@ import type { Service, ServiceContext } from './service.ts';
 /** The maximum delay before the first page after a start, and before the retry of a failed page. */
 const START_DELAY_MS = 10_000;
 
-/** What one query costs of the budget `rowsPerSecond`: it takes about as much CPU time as this many rows of a page. */
+/** The cost of one query against `rowsPerSecond`. A query takes about the CPU time of this many rows of a page. */
 const QUERY_ROWS = 10;
 
-/** What one query for tasks costs of the budget `rowsPerSecond`. A large row counts as several. */
+/** The cost of one query for tasks against `rowsPerSecond`. A large row counts as several. */
 const costOfQuery = (rows: number, rowBytes: number): number =>
   Math.ceil(Math.max(QUERY_ROWS, rows, (rows * rowBytes) / KNOBS.largeRowBytes));
 
@@ -57,7 +57,7 @@ export class CompletionScanner implements Service {
   readonly #job: PeriodicJob;
   /** The rows read for the current page. They are added to `counters.scannedRows` only when the page is finished. */
   #pageRows = 0;
-  /** The time of the failure, for each slice of the checkpoint table whose latest page could not be scanned. */
+  /** When the scan failed, for each slice whose latest page has failed. */
   readonly #failedAt = new Map<number, number>();
 
   constructor(context: ServiceContext, options: ScannerOptions, rescuers: Rescuers) {
@@ -80,7 +80,7 @@ export class CompletionScanner implements Service {
   }
 
   /**
-   * Scans one page of the checkpoint table, in the slice (part of the table) that is due first. Stores the position.
+   * Scans one page of the slice that is due first, and stores the position.
    * @returns the pause before the next page
    */
   async #scanNextPage(): Promise<number> {
@@ -173,7 +173,7 @@ export class CompletionScanner implements Service {
   /** Lets the scan go on after a log whose tasks are unavailable or damaged. Rethrows any other error. */
   #skipUnreadable(log: CheckpointRow, error: unknown): Findings {
     const { warn } = this.#context;
-    // The topic's owner is deleting the content that this server has read.
+    // Skips the log, because its owner is deleting the content that this server was reading.
     if (isNotOwner(error)) return NO_FINDINGS;
     if (error instanceof StoreUnavailableError) {
       warn({ err: toQueueError(error), topic: log.topic }, 'failed to scan an unavailable topic; will retry');

@@ -47,9 +47,7 @@ export function createServices(context: ServiceContext) {
   const dropIfDamaged = (error: unknown): void => {
     if (!quarantineDamaged(engine.state, error) && !isDamageError(error)) throw error;
   };
-  /**
-   * Returns a factory of jobs for topics or schedules. The jobs skip keys whose shard now belongs to another server.
-   */
+  /** Returns a job factory for topics or schedules. Its jobs skip keys that another server now owns. */
   const jobFor =
     (table: 'topic' | 'schedule') =>
     (action: string, concurrency: number, step: (engine: Engine, key: string) => Promise<unknown>) => {

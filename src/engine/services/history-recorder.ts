@@ -13,7 +13,7 @@ import { busiest, loadOf, noEvents, RECORDED, sumByScope } from '../history/scop
 import { backlogs } from '../queries/history.ts';
 import type { ServiceContext } from './service.ts';
 
-/** How many topics, and how many prefixes, the recorder counts in memory beyond those that fit into a history row. */
+/** How many topics, and how many prefixes, are counted only in memory because the history row is full. */
 const RUNNERS_UP = 200;
 /** The factor by which each entry of `HistoryRecorder.#weights` decays every ten seconds. */
 const DECAY = 0.9;

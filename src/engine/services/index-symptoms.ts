@@ -15,8 +15,8 @@ import { dueTime } from '../state/task-row.ts';
 import { areMarksAhead } from '../state/trim-marks.ts';
 
 /**
- * A log's timer that is due within this time counts as correct. It will soon load the topic anyway, and a clock jump
- * may explain why it is later than the work.
+ * A log's timer counts as correct if it is due within this time. It will soon load the topic anyway, and a clock jump
+ * may have made it late.
  */
 const DISTANT_TIMER_MS = 180_000;
 
@@ -127,8 +127,8 @@ const isOutdated = ({ env }: Engine, { log, settings }: StoredLog): boolean =>
   areMarksAhead(log.trimMarks, env.now()) || hasOldLane(log, settings);
 
 /**
- * Whether a log's `lane` still follows an earlier value of its prefix's setting `ordered`. Either the prefix walker has
- * not reached the topic yet, or a new owner loaded the topic before it learned of the change.
+ * Whether a log's `lane` reflects an old value of its prefix's setting `ordered`. Either the prefix walker has not
+ * reached the topic yet, or a new owner loaded the topic before it learned of the change.
  */
 const hasOldLane = (log: CheckpointRow, { ordered }: TopicSettings): boolean =>
   log.ready > 0 && log.lane !== laneOf(log, ordered) && entryFault(log) === null;
@@ -155,7 +155,7 @@ function mayBeMissedByFeeder(engine: Engine, stored: StoredLog): boolean {
   return isMissedByFeeder(engine, isLoadedSoon || settings.paused ? stored : { ...stored, settings: DEFAULT_SETTINGS });
 }
 
-/** Whether an evicted log has tasks that its settings allow to lease, but the feeder or a waiting call missed them. */
+/** Whether the feeder or a waiting call has missed the leasable tasks of an evicted log. */
 function isMissedByFeeder({ feeder, store, env }: Engine, stored: StoredLog): boolean {
   const { log, settings } = stored;
   if (settings.paused || waitsFor(stored) !== null || mayAwaitTimer(stored, env.now())) return false;

@@ -22,8 +22,8 @@ const NO_JITTER = 1;
 /** How long a job may start keys in one turn of the event loop. */
 const START_MS = 3;
 /**
- * The share of a job's slots that a prefix must leave to other keys, for each slash in the prefix. Of 200 slots,
- * `tenants/*` may hold 190, and `tenants/a/*` 180. Otherwise one tenant's waiting steps could hold all slots (Q10).
+ * Each slash in a prefix reserves this share of a job's slots for keys outside that prefix. Of 200 slots, `tenants/*`
+ * may hold 190, and `tenants/a/*` 180. Otherwise one tenant's waiting steps could hold all slots (Q10).
  */
 const SHARE_FOR_OTHERS = 1 / 20;
 
@@ -38,7 +38,7 @@ export interface Job {
   /** The maximum number of keys that run at the same time. A failed key keeps its slot during its back-off. */
   readonly concurrency: number;
   /**
-   * Does one short step of the work for a key. A long one would keep its slot from other keys.
+   * Does one short step of the work for a key. A long step would block other keys.
    * @returns true if the key needs another step
    */
   step(key: string): Promise<unknown>;

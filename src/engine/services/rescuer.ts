@@ -67,7 +67,7 @@ export class Rescuer {
     for (const [name, { kind, topic, what, evidence, repair }] of await this.#examine(suspects, schedules)) {
       if (!first.get(name)?.evidence.every((value, index) => value === evidence[index])) continue;
       if ((await Promise.resolve(repair()).catch(this.#skipUnreadable)) === false) continue;
-      // Counts no repair if it has ended in a quarantine, which has its own log message and alert.
+      // Does not count a repair that ended in a quarantine, which has its own log message and alert.
       if (engine.state.topics.get(topic)?.damage) continue;
       // Restarts the system timer behind each timer queue, because losing one may have caused this fault.
       for (const [, timer] of this.#systemTimers) timer.rearm();
@@ -170,7 +170,7 @@ export class Rescuer {
     });
   }
 
-  /** Finds delayed tasks, expiries and deletions whose timer has not fired. */
+  /** Finds overdue delayed tasks, expiries and trims whose timer has not fired. */
   #timerSymptoms(topic: Topic): readonly Symptom[] {
     const { scheduler, env } = this.#context.engine;
     const { delayedPromoter, taskExpirer, logTrimmer } = this.#jobs;
@@ -314,7 +314,8 @@ export class Rescuer {
       const log = this.#logHiding(key);
       // The count is exact only if the log has not changed meanwhile. Otherwise the next pass tries again.
       if (log?.version !== version || state.changedTopics.has(log.topic)) return false;
-      // A surplus row may be that of an ended task, whose deletion the store has lost. That task must not run.
+      // Refuses the repair if there are uncounted rows. The store may have lost the deletion of an ended task, which
+      // must not run.
       if (stored > log.delayed) {
         state.undo.afterDecision(() => warn({ topic: key.topic, stored, counted: log.delayed }, SURPLUS_ROWS));
         return false;
@@ -325,7 +326,7 @@ export class Rescuer {
     });
   }
 
-  /** Counts the stored rows of a log of delayed tasks, without caching them. It gives up if the log changes. */
+  /** Counts a topic's stored delayed tasks, without caching them. Stops early if the log changes. */
   async #countDelayed(log: Log): Promise<number> {
     const { loader, steps } = this.#context.engine;
     const { version, topic } = log;

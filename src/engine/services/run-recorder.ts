@@ -44,7 +44,7 @@ async function recordRunsOf(context: ServiceContext, row: PageRow<'schedule'>): 
   await run(() => engine.execute(record));
 }
 
-/** Updates the outcome of the run `known` from its task. Returns `known` unchanged if the task cannot be read. */
+/** Reads a run's outcome from its task. Returns `known` if the task cannot be read. */
 async function withOutcome({ engine, run }: ServiceContext, topic: string, known: Run): Promise<Run> {
   // A recorded outcome is final, except `dead`: a dead letter can be redriven.
   if (known.outcome !== null && known.outcome !== 'dead') return known;

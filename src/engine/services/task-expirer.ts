@@ -30,7 +30,7 @@ export async function expireTasks(engine: Engine, name: string): Promise<boolean
   return isMore;
 }
 
-/** Expires the due tasks in the block of ids that has been due for longest. @returns whether more blocks are due */
+/** Expires the due tasks in the most overdue block of ids. @returns whether more blocks are due */
 async function expireBlock(engine: Engine, log: Log): Promise<boolean> {
   const { state, env } = engine;
   const { name } = log.topic;
@@ -66,7 +66,7 @@ function markAllBlocksDue({ state }: Engine, log: Log): Expiries {
   return expiries;
 }
 
-/** How far the expirer is in a block of ids. A block of large tasks takes several steps. */
+/** The expirer's progress in a block of ids. A block of large tasks takes several steps. */
 interface Progress {
   readonly from: number;
   /** The earliest expiry time among the remaining tasks that the expirer has read. */

@@ -22,8 +22,8 @@ export interface RangeRequest {
 }
 
 /**
- * Asks for the load of a topic. A background job sets `maySkip`, so that it can go on with other topics: a slow load
- * then fails its decision instead of delaying it (`loading/slow-loads.ts`).
+ * Asks for a topic. With `maySkip`, a slow load fails the decision instead of delaying it, so a background job can go
+ * on with other topics (`loading/slow-loads.ts`).
  */
 export interface TopicRequest {
   readonly topic: string;

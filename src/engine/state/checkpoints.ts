@@ -134,15 +134,15 @@ function trackOpen({ undo }: State, log: Log, before: TaskRow | null, after: Tas
 function trackExpiry(state: State, log: Log, before: TaskRow | null, row: TaskRow): void {
   const at = dueTime(row);
   if (at === null) return;
-  // If no other waiting task can expire, tracking begins here. The task expirer then need not read the backlog.
+  // Starts tracking expiries at a long log's first expiring task, so the task expirer need not read the backlog.
   const isFirst = log.wakeAt === null && log.expiries === null;
   if (isFirst && log.nextId - log.scanCursor > KNOBS.stepRows) state.undo.set(log, 'expiries', new Expiries());
   if (log.wakeAt === null || at < log.wakeAt) state.edit(log).wakeAt = at;
   if (log.expiries === null) return;
   const block = blockOf(row.id);
   const known = log.expiries.timeOf(block);
-  // If a task's expiry is shortened, `known - 1` forces a change of the block's time in `expiries`. The task expirer
-  // may have just read the task's old expiry, and only a changed time makes it scan the block again.
+  // If a task's expiry is shortened, `known - 1` forces the block's time to change. The task expirer may have just read
+  // the old expiry, and rescans a block only if its time has changed.
   const isShortened = before !== null && at < (dueTime(before) ?? Number.POSITIVE_INFINITY);
   if (at < known || isShortened) log.expiries.set(block, Math.min(at, known - 1), state.undo);
 }

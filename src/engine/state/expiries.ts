@@ -2,17 +2,16 @@
 import { Deadlines } from '../util/deadlines.ts';
 
 export class Expiries extends Deadlines {
-  /** The blocks of the last search that are still to be read, the next one last. It is only a cache. */
+  /** A cached stack of the due blocks that the last search has found, and that are still unread. */
   #pending: number[] = [];
 
-  /** Whether the last search has found further blocks. */
   get hasPending(): boolean {
     return this.#pending.length > 0;
   }
 
   /**
-   * Returns a block to read, the longest due first. It may no longer be due. One search serves many calls, because
-   * each search passes all blocks (Q10).
+   * Returns the most overdue block of the last search. It may no longer be due. One search serves many calls, because
+   * it scans all blocks (Q10).
    */
   nextBlock(now: number): number | undefined {
     if (!this.hasPending) this.#pending = this.due(now).toSorted((a, b) => this.timeOf(b) - this.timeOf(a) || b - a);

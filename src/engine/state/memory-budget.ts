@@ -32,11 +32,11 @@ const KEY_PREFIX_SETTINGS = { bytes: 1_500_000, share: 1 / 32 };
  * Memory is overfull when resident topics take more than these multiples of their budget. Eviction runs only after a
  * commit, so it stops while commits fail. If memory is overfull then, the engine refuses to load more topics.
  *
- * Background jobs are refused at `skippable`, which leaves room for calls, up to `needed`. If topics with due work have
- * filled the memory beyond `skippable`, the loads of calls wait, even if commits succeed (`loading/backpressure.ts`).
+ * The engine refuses background jobs at `skippable`, and calls at `needed`. If topics with due work fill the memory
+ * beyond `skippable`, calls wait before they load topics, even if commits succeed (`loading/backpressure.ts`).
  */
 const OVERFULL_SHARE = { skippable: 1.25, needed: 1.5 };
-/** The share of the budget from which topics with due work count as a cause. Their prefixes can take six times more. */
+/** Due topics trigger backpressure only above this share of the budget. Their prefixes can take six times more. */
 const DUE_SHARE = 1 / 16;
 /** The memory of a schedule's timer and name. */
 const SCHEDULE_BYTES = 400;
@@ -54,7 +54,7 @@ export const memoryLimitsOf = (heapBytes: number): MemoryLimits => ({
   topicBytes: Math.floor(Math.min(MAX_TOPIC_BYTES, heapBytes / 4)),
 });
 
-/** The memory that the leases of API keys keep from being evicted. See `LeaseIndex`. */
+/** The memory that is pinned by the leases of API keys. See `LeaseIndex`. */
 interface KeyLeases {
   readonly pinnedBytes: number;
   pinnedBytesOf(key: string): number;
@@ -108,8 +108,8 @@ export class MemoryBudget {
   }
 
   /**
-   * Checks that the topics with leases, which cannot be evicted, still fit into the budget. What one key holds far
-   * beyond its share does not count, until the memory is overfull.
+   * Checks that the topics with leases, which cannot be evicted, still fit into the budget. Each API key counts only up
+   * to a cap (`mostCountedOf`), until the memory is overfull.
    * @throws QueueError `busy`
    */
   checkRoomForLeases(): void {

@@ -39,8 +39,8 @@ export class OpenTasks extends Deadlines {
   }
 
   /**
-   * Whether `#retries` is oversized, and already has this id. `track` then adds no duplicate. Otherwise `#retries`
-   * would grow each time the same task is delayed and becomes ready again (Q10).
+   * Whether `#retries` is oversized and already has this id, so that `track` must not add it again. Otherwise each
+   * back-off of the same task would add an entry (Q10).
    */
   #hasSurplusEntry(id: number): boolean {
     const entries = this.#retries?.data ?? [];
@@ -75,8 +75,8 @@ export class OpenTasks extends Deadlines {
   }
 
   /**
-   * Call it after loading the log. If the load had to read many settled tasks, the log's next commit recomputes
-   * `CheckpointRow.openRanges`, so that later loads read fewer rows.
+   * Makes the next commit recompute `CheckpointRow.openRanges` if the log's load has read many settled tasks. Later
+   * loads then read fewer rows. Call it after the load.
    */
   noteLoad(checkpoint: CheckpointRow): void {
     const read = openRangesOf(checkpoint).reduce((sum, { from, to }) => sum + to - from, 0);

@@ -4,7 +4,7 @@
  * All its tasks go into one log, whatever their priority, and are leased in the order of that log. A task enters the
  * log when it is enqueued, or when its delay is over. It keeps its place until it is settled, even during a back-off.
  *
- * **The topic gives no task while one of its tasks is leased or in a back-off.** The counts in its checkpoints show
+ * **The topic leases no task while one of its tasks is leased or in a back-off.** The counts in its checkpoints show
  * both cases. So the rule needs no extra memory, and holds after a restart or a failover.
  *
  * With `maxPerTopic`, one lease call takes several tasks. If one of them fails or is released, the engine releases the
@@ -23,7 +23,7 @@ import type { CheckpointRow } from '../../storage/tables.ts';
 /** The tier for the redriven dead letters of an ordered topic. */
 export const FRONT_TIER = TIERS - 1;
 
-/** Returns the reason why an ordered topic gives no task now. Null: it may give one, or it is not ordered. */
+/** Returns what blocks the next lease of an ordered topic. Null: nothing does, or the topic is not ordered. */
 export function waitsFor({
   settings,
   logs,

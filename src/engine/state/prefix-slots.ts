@@ -17,7 +17,7 @@ export const PREFIXES_VERSION = { slot: 0 };
 /** The columns of a slot that no prefix uses. */
 export const FREE_SLOT = { prefix: '', incarnation: 0, settings: '{}', generation: 0, revision: 0, recent: '' };
 
-/** A change of a slot, which gave its row this version. */
+/** A change of a slot, identified by the row's new version. */
 export type SlotChange = Pick<PrefixRow, 'slot' | 'version'>;
 
 /** Parses the column `recent` of the row `PREFIXES_VERSION`. The oldest change comes first. */

@@ -177,7 +177,7 @@ export class Prefix {
 
 /** The resident prefixes, and the settings of all prefixes. */
 export class Prefixes {
-  /** The change counter of the table `prefix` (`PREFIXES_VERSION`) up to which this server has all changes. */
+  /** This server has all changes of the table `prefix` up to this value of `PREFIXES_VERSION`. */
   refreshedVersion: number | null = null;
   readonly slots = new PrefixSlots();
   /** For each shard, its resident prefixes by name. */
@@ -238,8 +238,8 @@ export class Prefixes {
   }
 
   /**
-   * Returns a prefix's row if it holds nothing to keep: no settings, and `generation` 0. Otherwise returns null. The
-   * prefix cleaner frees such rows, so that other prefixes can reuse them.
+   * Returns a prefix's row if it is empty (no settings, `generation` 0), otherwise null. The prefix cleaner frees such
+   * rows for reuse.
    */
   emptyRowOf(prefix: string): PrefixRow | null {
     const row = this.rowOf(prefix);
@@ -298,7 +298,6 @@ export class Prefixes {
     for (let prefix = longest; prefix.parent !== null && ++prefix.pins === 1; prefix = prefix.parent) this.#pinned++;
   }
 
-  /** Undoes `pin`. */
   unpin(longest: Prefix): void {
     for (let prefix = longest; prefix.parent !== null && --prefix.pins === 0; prefix = prefix.parent) this.#pinned--;
   }

@@ -12,8 +12,8 @@
  * | leaving | those whose index entries the next commit corrects | after that commit                           |
  * | pinned  | those with leases, and active quarantined ones     | never                                       |
  *
- * Calls can load due topics, and grow them, faster than the services clear them. So if the group `due` is all that is
- * left to evict, its oldest topics are *shed*: evicted with their due work, until the timer reader loads them again.
+ * Calls can add due work faster than the services finish it. So if only the group `due` is left to evict, its oldest
+ * topics are *shed*: evicted with their due work. The timer reader loads them again later.
  */
 
 import { KNOBS } from '../../core/knobs.ts';
@@ -48,7 +48,7 @@ export interface EvictionEvents {
   mayEvict(topic: Topic, mayWrite: boolean): Verdict;
   /** Whether the services can postpone their work on a topic. Only then can the topic be shed. */
   canPostpone(topic: string): boolean;
-  /** Like `mayEvict`, but due work is no obstacle. */
+  /** Like `mayEvict`, but ignores due work. */
   mayShed(topic: Topic, mayWrite: boolean): Verdict;
   onEvicted(topic: Topic): void;
   /** Runs before `onEvicted` for a topic that is shed. */
@@ -152,8 +152,8 @@ export class Residents {
     this.#evictFrom(spare, upTo, mayWrite, (kept) => kept < maxKept && this.isOverBudget && hasSurplus());
     for (const group of [used, spare])
       this.#evictFrom(group, upTo, mayWrite, (kept) => kept < maxKept && this.bytes > topicBytes);
-    // Stops after a few topics of the group `due` that must stay, because checking all after each commit would be slow.
-    // Most of them leave that group anyway when a service does their due work.
+    // Stops after `KNOBS.stepRows` due topics that cannot be evicted, because a full scan after each commit would be
+    // slow. Most of them leave the group anyway once a service has done their work.
     this.#evictFrom(due, upTo, mayWrite, (kept) => kept < KNOBS.stepRows && this.bytes > topicBytes);
     this.cache.evict();
   }
@@ -177,7 +177,7 @@ export class Residents {
     }
   }
 
-  /** Whether to shed a topic that an eviction has reached. */
+  /** Whether eviction should shed this topic. */
   #sheds(topic: Topic): boolean {
     if (topic.group !== 'due' && topic.group !== 'leaving') return false;
     return this.bytes + this.leavingBytes > this.limits.topicBytes && this.#on.canPostpone(topic.name);

@@ -83,7 +83,7 @@ export class RowCache {
     const name = log === null ? nameOf(table, key) : task.id;
     const known = (log === null ? this.#rows : log.cached)?.get(name);
     if (known !== undefined) return known;
-    // A task needs no check, because only the owner has its topic in memory.
+    // A task needs no ownership check, because only the owner has its topic in memory.
     assert(log !== null || this.#owns(table, key), "the cache got a row of another server's shard");
     const cached: CacheEntry = {
       table,
@@ -133,9 +133,8 @@ export class RowCache {
   }
 
   /**
-   * Removes the rows that a rollback has restored to their stored version from `#dirty`. Call it after each rollback.
-   * A commit lists its changes in the order of `#dirty`, but a rollback appends rows in reverse order. Without this
-   * cleanup, the next commit would list new changes to these rows in that reverse order.
+   * Removes from `#dirty` the rows that a rollback has restored to their stored version. Call it after each rollback. A
+   * rollback marks rows dirty in reverse order, and the next commit would list their new changes in that order.
    */
   cleanRestored(): void {
     for (const cached of this.#dirty) cached.isDirty = cached.row !== cached.stored;

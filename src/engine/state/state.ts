@@ -198,7 +198,7 @@ export class State {
     return this.#decision.firstTopic;
   }
 
-  /** The sum of the costs that the latest decision has passed to `trim`, in rows. */
+  /** The total cost of the latest decision's `trim` calls, in rows. */
   get trimmedRows(): number {
     return this.#decision.trimmedRows;
   }

@@ -99,7 +99,7 @@ export function* inSteps<T>(
 /**
  * Yields the keys of all tasks of a log that may be unsettled, in steps. It skips the settled tasks between the
  * cursors.
- * @param limits are read anew for each step
+ * @param limits may change between steps
  */
 export function* stepsOf(log: Log, limits: StepLimits): Generator<readonly KeyOf<'task'>[]> {
   const { topic, tier, scanCursor, nextId } = log;

@@ -103,5 +103,5 @@ export const changed = <R extends { readonly version: number }>(row: R, patch: P
   version: row.version + 1,
 });
 
-/** Returns a writable copy of a task with the next version. It is a faster `changed`, for leases and acks. */
+/** A faster `changed` for leases and acks. Returns a writable copy of a task with the next version. */
 export const successor: (row: TaskRow) => { -readonly [C in keyof TaskRow]: TaskRow[C] } = COLUMNS.task.nextVersion;

@@ -214,7 +214,7 @@ export class Topic {
   newer: Topic | null = null;
   /** The topic's `estimatedBytes` when it joined its group. The group subtracts this when it removes the topic. */
   countedBytes = 0;
-  /** The number of the last commit that may change the topic. The topic stays resident until that commit is durable. */
+  /** The number of the last commit that may change the topic. Eviction waits until that commit is durable. */
   lastCommit = 0;
 
   /** Whether the running decision has changed the topic. `State` owns this field. */
@@ -347,10 +347,9 @@ export class Topic {
   }
 
   /**
-   * An upper bound for the memory that this topic and its prefixes take while a lease keeps them resident. It assumes
-   * that the topic will get its own settings, and a log in every tier. Future trim marks are left out,
-   * because `Retention` stops adding them when leases take much memory. So are the leases themselves, because each
-   * counts for the API key that holds it.
+   * An upper bound for the memory that this topic and its prefixes take while a lease pins them. It assumes that the
+   * topic will get its own settings, and a log in every tier. It excludes future trim marks, because `Retention` stops
+   * adding them when memory is tight. It also excludes the leases, which are charged to their API keys.
    */
   get maxPinnedBytes(): number {
     const growth = (DELAYED_TIER + 1 - this.logs.length) * BYTES.log + (this.row === null ? BYTES.config : 0);
@@ -380,8 +379,8 @@ export class Topic {
   }
 
   /**
-   * Whether the topic's next task lies behind more purged tasks than a lease call should cancel. Lease calls then leave
-   * the topic to the purge. Otherwise a call by priority would serve no lower tier of any topic until the purge ends.
+   * Whether too many purged tasks precede the topic's next task for a lease call to cancel them. Lease calls then skip
+   * the topic. Otherwise a lease by priority would serve no lower tier of any topic until the purge ends.
    */
   get isBehindPurge(): boolean {
     if (this.row?.purging !== 1) return false;

@@ -148,8 +148,8 @@ export function move(
  * Whether `move` can update a task of an ordered topic in its row, so that the task keeps its position. A task needs a
  * new row to enter or leave the dead letters.
  *
- * A task that is delayed in its row stops the whole topic, even the earlier tasks. So a delay keeps the row only if the
- * task was leased before, and has either failed or is delayed already.
+ * A task that is delayed in place blocks the whole topic, even earlier tasks. So a task is delayed in place only if it
+ * was leased before, and has failed or is already delayed.
  */
 const keepsPlace = (task: AnyTask, to: Destination): task is TaskRow =>
   !isDelayed(task) &&
@@ -259,9 +259,9 @@ function settlePointers(state: State, task: AnyTask, now: number): void {
 }
 
 /**
- * Whether a task keeps its message id (Q6), although a purge has freed the topic's ids since the enqueue. A purge of a
- * prefix first purges each topic, and then raises `generation`. A task that is enqueued in between is not purged, but
- * its `message` row has the old `generation`.
+ * Whether a task has survived a purge that freed its topic's message ids, and so keeps its id (Q6). A purge of a prefix
+ * first purges each topic, and then raises `generation`. A task that is enqueued in between is not purged, but its
+ * `message` row has the old `generation`.
  */
 const hasSurvived = (topic: Topic, pointer: MessageRow, task: AnyTask | null): boolean =>
   pointer.settledAt === null && pointer.generation < topic.generation && task?.era === topic.era;

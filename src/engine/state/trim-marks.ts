@@ -4,7 +4,7 @@
  * retention.
  */
 
-/** Neighbouring segments. A segment is a run of `Store.segmentSize` ids. */
+/** Consecutive segments. A segment is a run of `Store.segmentSize` ids. */
 type SegmentRange = readonly [first: number, last: number];
 
 export interface TrimMark {
@@ -15,13 +15,13 @@ export interface TrimMark {
   /** The completion cursor at the end of the window. Null: the window is still open. */
   readonly to: number | null;
   /**
-   * The segments above the completion cursor's in which a task was settled during the window, in ascending order. They
-   * must stay as long as this mark. The ranges may include further segments.
+   * The segments that must not be deleted before this mark is due, in ascending order. Each lies above the completion
+   * cursor's segment, and had a task settled during the window. Merged ranges include other segments too.
    */
   readonly kept: readonly SegmentRange[];
-  /** Set once the mark is due: the segments between the cursors that it has yet to delete. It is not stored. */
+  /** The segments between the cursors that a due mark has yet to delete. It is not stored. */
   readonly left?: readonly number[];
-  /** Set if the first of `left` is partly deleted: the id at which the deletion goes on. It is not stored. */
+  /** The id at which deletion resumes, if the first segment of `left` is partly deleted. It is not stored. */
   readonly partlyTo?: number;
 }
 
@@ -37,7 +37,7 @@ const MAX_RANGES = 16;
 export const keeps = ({ kept }: TrimMark, segment: number): boolean =>
   kept.some(([first, last]) => first <= segment && segment <= last);
 
-/** Adds a segment that the ranges lack. Beyond `MAX_RANGES`, it joins the two ranges with the smallest gap. */
+/** Adds a new segment to the ranges. Beyond `MAX_RANGES`, it merges the two closest ranges. */
 export function withSegment(ranges: readonly SegmentRange[], segment: number): readonly SegmentRange[] {
   let sorted = [...ranges, [segment, segment] as const].sort((a, b) => a[0] - b[0]);
   while (sorted.length > 1) {

@@ -18,7 +18,7 @@ export const MAX_WRITTEN_BYTES = 10 * 1024 * 1024;
 const ROW_BYTES = 300;
 /** The estimated size of a checkpoint, or of the sums of a prefix. */
 const COUNTS_BYTES = 150;
-/** Rewritten large rows fill a local commit at this fraction of a step's limit, so that each step is sent at once. */
+/** This fraction of a step's byte limit, in rewritten large rows, fills a local commit. It is then sent at once. */
 const FULL_COMMIT_OF_STEP = 1 / 2;
 /** This many new tasks in different topics fill a local commit. It is then sent at once. */
 const SCATTERED_TASKS = 150;
@@ -37,7 +37,7 @@ export function decisionBytes({ changedRows, editedNames }: State): number {
   return editedNames.reduce((bytes, name) => bytes + COUNTS_BYTES + jsonBytes(name), inlineBytesOf(changedRows));
 }
 
-/** The size of the latest decision's new content that is too small to be written ahead. Its commit must write it. */
+/** The size of the new content that the latest decision's commit must write, because it is too small to write ahead. */
 export const commitContentBytes = ({ changedRows }: State): number =>
   newContentBytes(changedRows, KNOBS.writeAheadBytes);
 
@@ -88,8 +88,8 @@ export function rewriteBytes({ changedRows }: State, stepLimit: number): number 
 }
 
 /**
- * Converts the new tasks of the latest decision into bytes of a local commit, as `trimBytes` does. A task changes
- * several pages of the file, unless it follows another task of its topic.
+ * Converts the new tasks of the latest decision into bytes of a local commit, as `trimBytes` does. Each task dirties
+ * several pages of the file, unless the previous task has the same topic.
  */
 export function scatterBytes({ changedRows }: State): number {
   let [topics, last] = [0, ''];

@@ -23,8 +23,8 @@ const STORE_LATE_MS = 2_000;
  */
 const FAILING_MS = 5_000;
 /**
- * How many full commits may be unconfirmed before `isBehind` holds. The lower limit keeps a tenant's calls fast. It
- * costs throughput, because each throttled decision runs twice.
+ * How many full commits may be unconfirmed before `isBehind` is true. `besideTenants` applies while a tenant is active,
+ * to keep its calls fast. It costs throughput, because each throttled decision runs twice.
  */
 const BACKLOG_COMMITS = { besideTenants: 2, usual: 16 };
 
@@ -116,7 +116,7 @@ export class GroupCommit {
     return this.isLate || this.#env.monotonic() < this.#refusedAt + FAILING_MS;
   }
 
-  /** Whether so many changes wait for a remote store that they delay each further commit. See `write-throttle.ts`. */
+  /** Whether a remote store has a backlog of unconfirmed changes that delays new commits. See `write-throttle.ts`. */
   get isBehind(): boolean {
     const commits = (this.#sentBytes + this.#nextBytes) / KNOBS.recordBytes;
     if (!this.isRemote || commits <= BACKLOG_COMMITS.besideTenants) return false;
@@ -139,7 +139,7 @@ export class GroupCommit {
   }
 
   /**
-   * Guards long work that reads memory between its decisions. A rollback can bring back rows that the work has skipped.
+   * Guards long work that reads memory between decisions against a rollback, which can restore rows that it skipped.
    * @returns a check for the work's last decision. It throws StoreUnavailableError if a rollback has happened since
    */
   watchForRollback(): () => void {

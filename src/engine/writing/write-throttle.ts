@@ -1,14 +1,14 @@
 /**
- * The write throttle delays decisions that store data, while a remote store has a *backlog* (Q10): too many
- * unconfirmed commits, or too many rows that its tables lack. If one tenant could grow a backlog, the others would wait
+ * The write throttle delays decisions that store data, while a remote store has a *backlog* (Q10): too many unconfirmed
+ * commits, or too many rows not yet written to its tables. If one tenant could grow a backlog, the others would wait
  * for seconds, get `store-full`, and suffer a slow failover.
  *
  * It judges a decision by its changes, so it covers publishers, workers, redrives, timers and settings alike. A small
  * decision that adds no data, such as a lease, an extension or a plain ack, never waits.
  *
- * Topics take turns by their prefixes, as in deficit round robin (Shreedhar and Varghese, 1995). A decision goes on
- * when its turns cover its size. So tenants get equal shares of bytes, however large their calls are. During a backlog,
- * the throttle pauses for `TURN_MS` before each turn's worth of bytes. The decisions of one topic keep their order.
+ * Topics take turns by their prefixes, as in deficit round robin (Shreedhar and Varghese, 1995). Each turn grants some
+ * bytes, and a decision runs once it has enough. So tenants get equal shares of bytes, however large their calls are.
+ * During a backlog, the throttle grants one turn's bytes every `TURN_MS`. The decisions of one topic keep their order.
  */
 import type { Environment } from '../../api/environment.ts';
 import { QueueError } from '../../core/errors.ts';
@@ -23,11 +23,11 @@ import { KeyedMutex } from '../util/keyed-mutex.ts';
 import { addsData, decisionBytes, newContentBytes } from './commit-size.ts';
 
 const TURN_MS = 10;
-/** The bytes that one turn covers: 2 KiB. So 200 KB a second pass during any backlog, and no decision starves. */
+/** The bytes that one turn grants: 2 KiB. So a backlog still admits 200 KB a second, and no decision starves. */
 const turnBytes = (): number => KNOBS.recordBytes / 512;
 const LONGEST_WAIT_MS = 10_000;
 const TOO_FAST = 'Writes arrive faster than the database stores them; try again in a moment, or send less at once';
-/** Besides those of tasks, the tables in which callers can write many rows, or large ones. */
+/** The throttled tables besides `task` and `delayed`. Callers can write many or large rows there. */
 const OTHER_TABLES: ReadonlySet<Table> = new Set(['message', 'producer', 'schedule', 'topic']);
 
 /** A decision that must wait. */
@@ -37,7 +37,7 @@ interface Write {
   readonly bytes: number;
 }
 
-/** Aborts a decision that must wait. As a cache miss without requests, it makes the engine roll the decision back. */
+/** Aborts a decision that must wait. It is an empty cache miss, so the engine rolls the decision back. */
 export class Throttled extends CacheMiss {
   readonly write: Write;
 
@@ -60,12 +60,12 @@ export class WriteThrottle {
   readonly #topics = new KeyedMutex();
   readonly #turns = new FairSemaphore(1);
   /**
-   * Without a backlog, only one decision of each size class (a power of two) takes turns. Otherwise many large
-   * decisions would be covered at the same moment, and all enter the next backlog.
+   * Without a backlog, only one decision of each size class (a power of two) takes turns at a time. Otherwise many
+   * large decisions would be admitted together, and cause the next backlog.
    */
   readonly #sizeClasses = Array.from({ length: 33 }, () => new FairSemaphore(1));
   #waiting = 0;
-  /** The bytes that may still pass before the next pause. So small decisions share a pause. */
+  /** The bytes left to grant before the next pause. It lets small decisions share one pause. */
   #creditBytes = 0;
 
   constructor(engine: Context) {
@@ -79,8 +79,8 @@ export class WriteThrottle {
 
   /** Checks the running decision. @throws Throttled */
   guard(): void {
-    // Queues behind earlier decisions even without a backlog. Otherwise new calls would take all room, because callers
-    // return just when a commit ends.
+    // Queues behind earlier decisions even without a backlog. Otherwise new calls would starve them, because callers
+    // send their next call just as a commit ends.
     const write = this.#waiting > 0 || this.#hasBacklog ? writeOf(this.#engine.state) : null;
     if (write !== null) throw new Throttled(write);
   }
@@ -145,7 +145,7 @@ function writeOf(state: State): Write | null {
   if (bytes <= turnBytes() && !changedRows.some(task === undefined ? isInsert : addsData)) return null;
   const row = (change.after ?? change.before)!;
   const topic = 'topic' in row ? row.topic : state.firstTopic;
-  // Without tasks, queues under a name that no topic can have. So a pause does not wait behind its topic's enqueues.
+  // Gives a decision without tasks a separate queue, so that pausing a topic does not wait behind its enqueues.
   return { topic: task === undefined ? `${topic}\n` : topic, bytes };
 }
 

@@ -1,6 +1,6 @@
 /**
- * The write window bounds the changes of long work that a remote store has not confirmed yet (Q10). Commits are stored
- * in order. So without it, a call's commit would wait behind the steps of 200 topics, for seconds.
+ * The write window limits the unconfirmed bytes that long work sends to a remote store (Q10). Commits are stored in
+ * order, so a call's commit could otherwise wait for seconds behind the steps of 200 topics.
  *
  * The size of a step is known only after its decision. So a step first reserves an estimate, and corrects it
  * afterwards.
