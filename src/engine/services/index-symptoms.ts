@@ -42,15 +42,16 @@ export async function indexSymptoms(
     ...stored.filter((one) => isOutdated(engine, one)).map(({ log }) => log),
     ...committedLogs(engine, suspects).filter((log) => hasOldLane(log, state.topic(log.topic).settings)),
   ].map(({ topic }) => topic);
-  await withTopics(engine, outdated, (topics) => topics.forEach(engine.indexEntries.correct, engine.indexEntries));
   const symptoms = stored.flatMap((one) => {
     const { log } = one;
-    if (state.topics.has(log.topic) || engine.loader.slowLoads.has(log.topic)) return [];
+    if (state.topics.has(log.topic) || engine.loader.slowLoads.has(log.topic) || outdated.includes(log.topic))
+      return [];
     if (one.hasUntimedTask || isLost(engine, log, readsTimers)) return symptomOf(engine, log, [log.version]);
     // Skips the check of the feeder if the log is missing from the index. The loop below reports that fault.
     if (unindexed.some((other) => isSameLog(other, log))) return [];
     return isMissedByFeeder(engine, one) ? wakeUpSymptomOf(engine, one) : [];
   });
+  await withTopics(engine, outdated, (topics) => topics.forEach(engine.indexEntries.correct, engine.indexEntries));
   // Uses the index columns as the evidence for an unindexed log. The rescuer repairs only if two checks find the same
   // evidence. `log.version` would not work, because it keeps changing in a busy log.
   for (const log of [...unindexed, ...committedLogs(engine, suspects).filter((one) => lacksEntry(engine, one))])

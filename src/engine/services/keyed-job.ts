@@ -118,7 +118,7 @@ export class KeyedJob implements Service, SystemTimer {
   /** Removes a key that waits for a slot. Does nothing for other keys. */
   withdraw(key: string): void {
     this.#waiting.get(key)?.leave();
-    this.#waiting.delete(key);
+    if (this.#waiting.delete(key)) this.#failures.delete(key);
   }
 
   readonly add = (keys: readonly string[]): void => {
