@@ -287,11 +287,10 @@ export const KNOBS = {
   scanSliceTopics: 50,
   /** The maximum number of results in the query cache. */
   cachedResults: 64,
-  /**
-   * The maximum number of topics in all cached results. A result keeps its topics in the heap even after they are
-   * evicted (Q10).
-   */
+  /** The maximum number of topics in all cached results. */
   cachedResultTopics: 15_000,
+  /** The maximum memory of the evicted topics that cached results keep in the heap (Q10). */
+  cachedEvictedBytes: 16 * MIB,
 
   // ── The Cassandra store
   /** The number of task ids in one partition. */

@@ -42,6 +42,7 @@ interface Parts extends Statistics, Pick<ParkingContext, 'env' | 'state' | 'sche
   readonly feeder: Feeder;
   readonly timerReader: TimerReader;
   readonly indexEntries: IndexEntries;
+  readonly queryCache: { onEvicted(topic: Topic): void };
 }
 
 type TaskChange = RowChange & { readonly table: 'task'; readonly after: TaskRow; readonly topic: Topic };
@@ -101,11 +102,12 @@ export class DerivedState implements StateObserver {
   }
 
   onEvicted(topic: Topic): void {
-    const { scheduler, leases, shards, feeder, counters } = this.#engine;
+    const { scheduler, leases, shards, feeder, queryCache, counters } = this.#engine;
     scheduler.remove(topic);
     leases.deleteTopic(topic);
     shards.onEvicted(topic);
     feeder.onEvicted(topic);
+    queryCache.onEvicted(topic);
     counters.evictions++;
   }
 

@@ -1,6 +1,10 @@
 import { setImmediate } from 'node:timers/promises';
-import { expect, test } from 'vitest';
+import { expect, test, vi } from 'vitest';
 import { QueryCache } from '../../src/engine/queries/query-cache.ts';
+import { setKnobs } from '../simulation/world/knobs.ts';
+import { releaseAll } from '../support/queue.ts';
+import { fill, MINUTE, namesOf } from './support/parking.ts';
+import { started } from './support/server.ts';
 
 /** Creates a cache. Each scan takes `tookMs`, and returns the number of scans so far. */
 function start() {
@@ -49,9 +53,21 @@ test('results that hold many topics evict each other (Q10)', async () => {
       query,
       async () => ++scans,
       null,
-      () => 6_000,
+      () => Array(6_000).fill({ group: 'used' }),
     );
   for (const query of ['a', 'b', 'a', 'c']) await scan(query);
   now = 0;
   expect([await scan('a'), await scan('c'), await scan('b')]).toEqual([1, 3, 4]);
+});
+
+test('a result is dropped when its topics have grown and are evicted (Q10)', async () => {
+  setKnobs({ cachedEvictedBytes: 10_000 });
+  const { queue } = await started({ topicBytes: 100_000 });
+  const clear = vi.spyOn(QueryCache.prototype, 'clear');
+  await fill(queue, ['a'], 150);
+  await queue.topTopics({});
+  await releaseAll(queue, await queue.lease({ max: 150 }), { delayMs: MINUTE });
+  expect(clear).not.toHaveBeenCalled();
+  await fill(queue, namesOf('b', 200));
+  expect(clear).toHaveBeenCalledOnce();
 });

@@ -1,6 +1,7 @@
 import { LRUCache } from 'lru-cache';
 import { narrowPrefix } from '../../core/api-key.ts';
 import { KNOBS } from '../../core/knobs.ts';
+import type { Topic } from '../state/topic.ts';
 import { KeyedMutex } from '../util/keyed-mutex.ts';
 
 /**
@@ -27,6 +28,9 @@ interface Entry {
 /**
  * Caches the results of scans over very many topics. Callers with the same query share one scan. The scans of one
  * tenant run one after the other, so a tenant with many queries delays only its own answers.
+ *
+ * A result keeps its topics in the heap after their eviction, outside the memory budget. So the cache adds up the size
+ * of those topics, and drops all results above `KNOBS.cachedEvictedBytes` (Q10).
  */
 export class QueryCache {
   readonly #monotonic: () => number;
@@ -37,6 +41,10 @@ export class QueryCache {
   });
   /** Runs each tenant's scans one at a time. */
   readonly #scans = new KeyedMutex();
+  /** The topics of all results since the last `clear`, including results that were replaced. */
+  #topics = new WeakSet<Topic>();
+  /** The estimated memory of the evicted ones among `#topics`. */
+  #evictedBytes = 0;
 
   constructor(monotonic: () => number) {
     this.#monotonic = monotonic;
@@ -46,13 +54,13 @@ export class QueryCache {
    * Returns a query's cached result, or scans for it.
    * @param only the prefixes of the caller's API key. Null: all topics. `clearBelow` drops the result if its argument
    * overlaps these prefixes. The default, an empty list, marks a result that all callers share and `clearBelow` keeps
-   * @param countTopics counts the `Topic` objects that a result holds
+   * @param topicsOf lists the `Topic` objects that a result holds
    */
   async share<T>(
     query: string,
     scan: () => Promise<T>,
     only: readonly string[] | null = [],
-    countTopics: (found: T) => number = () => 0,
+    topicsOf: (found: T) => readonly Topic[] = () => [],
   ): Promise<T> {
     const tenant = JSON.stringify(only);
     const key = `${tenant}${query}`;
@@ -66,8 +74,11 @@ export class QueryCache {
       if (this.#entries.peek(key) !== entry) return found;
       // Adds the entry again, because `LRUCache` computes an entry's size only when it is added.
       this.#entries.delete(key);
-      entry.topics = countTopics(found);
+      const topics = topicsOf(found);
+      entry.topics = topics.length;
       this.#entries.set(key, entry);
+      for (const topic of topics) this.#topics.add(topic);
+      for (const topic of topics) if (topic.group === null) this.onEvicted(topic);
       return found;
     });
     return (last !== null && last.tookMs > SLOW_MS && age < STALE_MS ? last.found : entry.next) as Promise<T>;
@@ -80,9 +91,17 @@ export class QueryCache {
     }
   }
 
-  /** Drops all results, when this server's shards have changed. */
+  onEvicted(topic: Topic): void {
+    if (!this.#topics.has(topic)) return;
+    this.#evictedBytes += topic.estimatedBytes + topic.prefix.chainBytes;
+    if (this.#evictedBytes > KNOBS.cachedEvictedBytes) this.clear();
+  }
+
+  /** Drops all results. */
   clear(): void {
     this.#entries.clear();
+    this.#topics = new WeakSet();
+    this.#evictedBytes = 0;
   }
 
   #scan(entry: Entry, tenant: string, scan: () => Promise<unknown>): Promise<unknown> {

@@ -39,7 +39,7 @@ const cachedScan = <T extends { readonly topics: readonly Topic[] }>(
 ) =>
   state.prefixes.sums.topics <= MAX_UNCACHED_TOPICS
     ? scan()
-    : queryCache.share(JSON.stringify(query), scan, only, ({ topics }) => topics.length);
+    : queryCache.share(JSON.stringify(query), scan, only, ({ topics }) => topics);
 
 /**
  * Ranks a topic by its number of tasks in a state. For settled states, that number is an upper bound.

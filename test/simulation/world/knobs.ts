@@ -138,6 +138,7 @@ const SMALL: Readonly<Record<keyof Knobs, readonly number[]>> = {
   backlogPartitions: [3, 20],
   pacedRows: [40, 100],
   shedBacklog: [0, 1],
+  cachedEvictedBytes: [3_000],
 };
 
 /** Each knob with its first value in `SMALL`, which is usually the smallest. */
