@@ -172,6 +172,7 @@ CREATE TABLE IF NOT EXISTS ebbmark.prefix (
   incarnation bigint,                  -- The version of slot 0 when the prefix took this slot.
   settings text,                       -- The settings, as JSON.
   generation bigint,                   -- The number of purges that freed the message ids below the prefix.
+  purge_key text,                      -- The idempotency key of the last such purge. A retry of that purge changes nothing.
   revision bigint,                     -- The version of slot 0 at the last change of the settings ordered and retentionMs.
   recent text,                         -- Only in slot 0: the latest changes, oldest first, as "slot:version slot:version".
   PRIMARY KEY ((shard), slot)

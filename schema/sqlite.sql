@@ -171,6 +171,7 @@ CREATE TABLE prefix (
   incarnation INTEGER NOT NULL,        -- The version of slot 0 when the prefix took this slot.
   settings TEXT NOT NULL,              -- The settings, as JSON.
   generation INTEGER NOT NULL,         -- The number of purges that freed the message ids below the prefix.
+  purge_key TEXT,                      -- The idempotency key of the last such purge. A retry of that purge changes nothing.
   revision INTEGER NOT NULL,           -- The version of slot 0 at the last change of the settings ordered and retentionMs.
   recent TEXT NOT NULL,                -- Only in slot 0: the latest changes, oldest first, as "slot:version slot:version".
   PRIMARY KEY (slot)

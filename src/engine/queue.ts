@@ -164,8 +164,8 @@ export class EngineQueue extends QueueBase implements Queue {
   }
 
   /** Frees the message ids below a prefix, after all owners have purged it. Only the owner of shard 0 can do that. */
-  async forgetBelow(prefix: string): Promise<void> {
-    await this.#run(() => forgetBelow(this.#engine, prefix));
+  async forgetBelow(prefix: string, purgeKey: string | null): Promise<void> {
+    await this.#run(() => forgetBelow(this.#engine, prefix, purgeKey));
   }
 
   /**

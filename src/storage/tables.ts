@@ -171,6 +171,7 @@ const DEFINITIONS = {
       incarnation: ['integer', 'The version of slot 0 when the prefix took this slot.'],
       settings: ['text', 'The settings, as JSON.'],
       generation: ['integer', 'The number of purges that freed the message ids below the prefix.'],
+      purgeKey: ['text?', 'The idempotency key of the last such purge. A retry of that purge changes nothing.'],
       revision: ['integer', 'The version of slot 0 at the last change of the settings ordered and retentionMs.'],
       recent: ['text', 'Only in slot 0: the latest changes, oldest first, as "slot:version slot:version".'],
     },

@@ -111,7 +111,7 @@ test.each([
   ],
   [
     'settings',
-    "INSERT INTO topic VALUES ('t', 1, '{', 0, 0, 0, NULL); INSERT INTO prefix VALUES (1, 1, '*', 1, 'null', 0, 0, '')",
+    "INSERT INTO topic VALUES ('t', 1, '{', 0, 0, 0, NULL); INSERT INTO prefix VALUES (1, 1, '*', 1, 'null', 0, NULL, 0, '')",
     { 'unreadable-settings': [2, 2] },
     {},
   ],

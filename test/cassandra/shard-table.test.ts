@@ -9,6 +9,7 @@ import { memoryKeyspace } from './memory-keyspace.ts';
 const PREFIX = {
   slot: 1,
   incarnation: 1,
+  purgeKey: null,
   prefix: 'a/*',
   version: 1,
   settings: '{}',

@@ -68,6 +68,7 @@ test.each(['{', 'null', '{"weight":0}'])(
       generation: 0,
       slot: 1,
       incarnation: 1,
+      purgeKey: null,
       prefix: 'p/*',
       revision: 0,
       recent: '',

@@ -168,7 +168,7 @@ test.each([
   await settle(engine, { ack: await take() });
   await purge(engine, TOPIC, true, 'key');
   await finishPurge(engine, TOPIC);
-  await forgetBelow(engine, 'p/*');
+  await forgetBelow(engine, 'p/*', 'key');
   await pass(400_000);
   await trimLogs(engine, TOPIC);
 

@@ -109,6 +109,18 @@ test.each(['t/0001', 't/*'])('Q1: a purge of %s that is retried at the next owne
   });
 });
 
+test('Q6: the retry of a completed purge with `forget` changes nothing, at any server', () =>
+  inCluster({ ...CLUSTER, servers: 2 }, async ({ queue, running }) => {
+    const options = { forget: true, idempotencyKey: 'once' };
+    await queue.purge('t/*', options);
+    await fill(queue, TOPICS, 1, { messageId: 'm' });
+    const [done] = await queue.lease({ waitMs: 5_000 });
+    await queue.settle({ ack: [{ leaseId: done!.leaseId }] });
+    for (const server of running) await server.queue.purge('t/*', options);
+    await fill(queue, [done!.topic], 1, { messageId: 'm' });
+    expect(await queue.topic('t/*')).toMatchObject({ counts: { ready: TOPICS.length - 1 }, done: 1 });
+  }));
+
 test('a large payload that is written ahead, while the other owner replaces it', () =>
   inCluster(CLUSTER, async ({ queue, servers }) => {
     const topic = TOPICS.find((name) => shardOf(name, CLUSTER.shards) === 1)!;

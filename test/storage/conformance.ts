@@ -294,6 +294,7 @@ function fullRows(): { readonly [T in Table]: Rows[T] } {
       slot: 4,
       prefix: 'crawl/*',
       incarnation: 6,
+      purgeKey: 'k',
       recent: '3:1 7:2',
       version: 3,
       settings: '{"maxInFlight":1}',

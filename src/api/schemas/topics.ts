@@ -44,7 +44,7 @@ export const PurgeQuery = Strict({
   ),
   idempotencyKey: Optional(
     IdempotencyKey(
-      'Makes it safe to retry this call: a topic whose last purge had the same key keeps its newer tasks. Use a new key for each new purge. Default: the client makes one.',
+      'Makes it safe to retry this call: a retry skips the topics that an earlier try has purged, and does not free message ids again. Use a new key for each new purge. Default: the client makes one.',
     ),
   ),
 });

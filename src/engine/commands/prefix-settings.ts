@@ -39,7 +39,7 @@ export async function withAllPrefixes<A>(engine: Engine, decide: () => A): Promi
 export function changePrefix(
   engine: Engine,
   prefix: string,
-  patch: Partial<Pick<PrefixRow, 'settings' | 'generation' | 'revision'>>,
+  patch: Partial<Pick<PrefixRow, 'settings' | 'generation' | 'purgeKey' | 'revision'>>,
   isUrgent: boolean,
 ): void {
   const { prefixes, undo } = engine.state;

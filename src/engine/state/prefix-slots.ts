@@ -15,7 +15,15 @@ import type { PrefixRow } from '../../storage/tables.ts';
 export const PREFIXES_VERSION = { slot: 0 };
 
 /** The columns of a slot that no prefix uses. */
-export const FREE_SLOT = { prefix: '', incarnation: 0, settings: '{}', generation: 0, revision: 0, recent: '' };
+export const FREE_SLOT = {
+  prefix: '',
+  incarnation: 0,
+  settings: '{}',
+  generation: 0,
+  purgeKey: null as string | null,
+  revision: 0,
+  recent: '',
+};
 
 /** A change of a slot, identified by the row's new version. */
 export type SlotChange = Pick<PrefixRow, 'slot' | 'version'>;

@@ -416,8 +416,8 @@ class Operations(ABC):
         Raises QueueError: `topic-invalid`, `topic-not-found`, `outcome-unknown`.
 
         forget: Frees all message ids, so that the same tasks can be enqueued again. Default: false.
-        idempotency_key: Makes it safe to retry this call: a topic whose last purge had the same key keeps its newer
-            tasks. Use a new key for each new purge. Default: the client makes one.
+        idempotency_key: Makes it safe to retry this call: a retry skips the topics that an earlier try has purged, and
+            does not free message ids again. Use a new key for each new purge. Default: the client makes one.
         """
         call = Call(
             "DELETE",
