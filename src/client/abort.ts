@@ -1,6 +1,6 @@
 /** Helpers for waiting that stop early when an AbortSignal aborts. */
 
-/** A wait gives the queue at least this long to answer, so that even `timeoutMs: 0` finds finished work. */
+/** The minimum time to wait for the queue's answer. So even a wait with `timeoutMs: 0` can find finished work. */
 export const ANSWER_MS = 1_000;
 /** The longest delay that `setTimeout` supports. With a longer delay, Node fires the timer at once. */
 export const LONGEST_TIMER_MS = 2 ** 31 - 1;

@@ -13,7 +13,7 @@ const TICK_MS = 250;
 export function watchForBlock(): () => number {
   let [tickedAt, blockedMs] = [performance.now(), 0];
   const lateMs = (): number => Math.max(0, performance.now() - tickedAt - TICK_MS);
-  // After a block, Node may run this timer before it reads the answer. So `blockedMs` keeps the block for one tick.
+  // Remembers a block for one tick, because Node may run this timer before it reads the answer.
   const timer = setInterval(() => {
     [blockedMs, tickedAt] = [lateMs(), performance.now()];
   }, TICK_MS).unref();

@@ -78,7 +78,7 @@ export interface ClientOptions<T = AnyTopics> {
 
 const DEFAULT_URL = 'http://127.0.0.1:8080';
 const RESULT_WAIT_MS = 20_000;
-/** The most connections for calls that wait, such as `result()`. By default, a server has 1,024 for all clients. */
+/** The connection limit for long polls, such as `result()`. A server's default limit is 1,024 for all clients. */
 const RESULT_CONNECTIONS = 16;
 const OPTIONS: ReadonlySet<string> = new Set<keyof ClientOptions>([
   'topics',

@@ -55,8 +55,8 @@ export class Connection {
     send: () => Promise<T>,
     { forMs, signal, backoffSignal = signal, isRepeatable = () => true }: RetryOptions,
   ): Promise<T> {
-    // The deadline for waits and retries. It is set now, because the call may have to wait for another call's back-off.
-    // It restarts at this call's first failure, so the retries get the full `forMs`.
+    // The deadline for waits and retries. Until this call fails, it limits the wait for another call's back-off. The
+    // first failure resets it, so the retries get the full `forMs`.
     let until = performance.now() + forMs;
     let hasFailed = false;
     let refusals = 0;

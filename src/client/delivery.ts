@@ -143,7 +143,7 @@ export class Delivery implements Task, LeaseListener {
     return this.#begunAt === null ? 0 : Math.round((this.#settledAt ?? performance.now()) - this.#begunAt);
   }
 
-  /** How much of the task's time-out may pass before its handler begins. */
+  /** The longest time that the task may wait for its handler to start (`WAIT_FOR_START`). */
   get maxWaitMs(): number {
     return Math.max(WAIT_FOR_START.ms, (this.maxRunMs ?? Number.POSITIVE_INFINITY) * WAIT_FOR_START.share);
   }
@@ -177,9 +177,11 @@ export class Delivery implements Task, LeaseListener {
   }
 
   /**
-   * Lets the standby release a task with a time-out, if other handlers block the event loop before its handler begins.
-   * @returns a function that withdraws that release, or releases the task now if it has waited over `maxWaitMs`. The
-   *   standby gets the withdrawal in a microtask, so the caller must `await` before it runs user code
+   * Starts a task's wait for its handler. The standby releases the task if other handlers block the event loop for too
+   * long. Does nothing for a task without a time-out.
+   * @returns a function that ends the wait. It cancels the standby's release, or releases the task now if the wait has
+   *   exceeded `maxWaitMs`. The caller must then `await` before it runs user code, because the cancellation reaches the
+   *   standby in a microtask
    */
   waitForStart(): () => void {
     if (this.maxRunMs === null || !this.isOpen) return () => {};
@@ -256,8 +258,8 @@ export class Delivery implements Task, LeaseListener {
   }
 
   /**
-   * Releases a new task that a blocked event loop may have delayed by `ms`. Reports that the task may lose an attempt,
-   * unless it has a time-out longer than `ms`.
+   * Releases a new task that a blocked event loop may have delayed by `ms`. Also reports an error, because the delay
+   * may have cost the task an attempt. It reports nothing if the task has a time-out longer than `ms`.
    */
   giveBackUnread(ms: number): void {
     void this.giveBack();

@@ -6,7 +6,7 @@
  * 3. At the deadline, handlers are aborted and give their tasks back, and waits for results end.
  * 4. If work is left GIVE_BACK_MS after the deadline, the drain fails.
  *
- * An outage of the queue ends no step: each call keeps retrying as usual.
+ * During an outage of the queue, the drain keeps waiting, and each call retries as usual.
  */
 import { checkFields } from '../core/fields.ts';
 import { optionalInteger } from '../core/numbers.ts';
@@ -129,8 +129,8 @@ export class Drain {
     this.#waiting.add(scope);
     const total = (pieces: Iterable<{ work(): number }>) => [...pieces].reduce((sum, piece) => sum + piece.work(), 0);
     return new Promise((resolve, reject) => {
-      // Delays the first check too, because a handler may call `drain().then(callback)` and return without waiting. By
-      // then `scope.work()` is 0, so `callback` runs only after the whole drain.
+      // The first check also waits one interval, because a handler may call `drain().then(callback)` and return at
+      // once. `scope.work()` is then 0 at each check, so `callback` runs only after the whole drain.
       const timer = setInterval(() => {
         if (scope.work() > 0 && total(this.#host.parts()) <= total(this.#waiting)) resolve();
       }, ABORT_GRACE_MS);

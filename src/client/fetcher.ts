@@ -32,8 +32,9 @@ const TIMER_ERROR_MS = 2;
 /** The fetcher releases the whole buffer when a task has waited this long in it, unless `prefetch` is set. */
 const STALE_MS = 500;
 /**
- * Prefetch-only lease calls stop this long after the last call for a taker. The buffer then empties, and a taker causes
- * a normal call. Only normal calls lease from topics with limits, so those topics would otherwise starve (Q8).
+ * How long the fetcher keeps refilling the buffer after its last lease call for a taker. Refills skip topics with
+ * limits, so endless refills would starve those topics (Q8). Once the buffer is empty, the next taker causes a lease
+ * call that includes them.
  */
 const REFILL_MS = 250;
 
@@ -42,8 +43,8 @@ const REFILL_MS = 250;
  */
 const BATCH_WAIT_SHARE = 0.1;
 /**
- * How long a batch waits beyond its `waitMs` for a lease call that is still in flight. If the batch started first, the
- * fetcher might have to release that call's tasks, which have already counted against their topic's limit.
+ * The extra time, beyond `waitMs`, that a batch waits for a lease call in flight. Otherwise the fetcher might have to
+ * release that call's tasks, although they have already counted against their topic's limit.
  */
 const LAST_POLL_MS = 500;
 /** If downloading an answer uses more than this share of a task's lease or time-out, lease calls get smaller. */
@@ -303,8 +304,8 @@ export class Fetcher {
     const wait = leftMs < this.#settings.request.waitMs && { waitMs: leftMs };
     if (leftMs > 0) return { max, ...(max > takers && { ahead: max - takers }), ...wait };
     if (performance.now() - this.#servedTakersAt > REFILL_MS) return null;
-    // No taker waits, so this call only prefetches, which skips topics with limits. It must return at once, because
-    // only one lease call runs at a time. A long poll would keep a new taker from leasing from those topics.
+    // No taker waits, so this call only prefetches. It must return at once, because only one lease call runs at a time.
+    // A prefetch skips topics with limits, so a long poll would keep a new taker from their tasks.
     return this.#hasMore && room > target / 2 ? { max: room, ahead: room, waitMs: 0 } : null;
   }
 

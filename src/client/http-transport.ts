@@ -52,9 +52,9 @@ type SecureOptions = Pick<ConnectionOptions, 'secureContext'>;
 /** After a half-close, the server has this long to respond or to close the socket. */
 const HALF_CLOSE_MS = 5_000;
 /**
- * If the server may be behind a proxy (`#mayBeProxied`), the client cancels a long poll no sooner than this after
- * sending it. Cancelling half-closes the socket, which can make a proxy drop an answer with leased tasks. The delay
- * lets an immediate answer arrive first.
+ * The minimum time between sending a long poll and cancelling it, if the server may be behind a proxy
+ * (`#mayBeProxied`). Cancelling half-closes the socket, which can make a proxy drop an answer with leased tasks. The
+ * delay lets an immediate answer arrive first.
  */
 const PROXIED_POLL_MS = 1_000;
 
@@ -77,7 +77,10 @@ export class HttpTransport {
   readonly #secure: () => SecureOptions;
   /** The certificates of the latest request. */
   #tls: TlsCredentials = {};
-  /** True once an answer had a proxy's header. Always true for a remote host, because many proxies add no header. */
+  /**
+   * Whether a proxy may be in front of the server. Always true for a remote host, because many proxies add no header.
+   * For a loopback address, true once an answer had a `Server` or `Via` header.
+   */
   #mayBeProxied: boolean;
 
   /**
@@ -163,8 +166,8 @@ export class HttpTransport {
         else if (signal?.aborted) reject(signal.reason);
         else reject(this.#failure(error, mayHaveArrived(), request.reusedSocket));
       };
-      // Destroys the request. A request that still waits for a proxy's tunnel has no socket. Node would report its
-      // error only after that wait, so `destroy` calls `fail` itself.
+      // Calls `fail` directly if the request has no socket yet, as while it waits for a proxy's tunnel. Node would
+      // report the error only after that wait.
       const destroy = (error: Error): void => {
         request.destroy(error);
         if (request.socket === null) fail(error);

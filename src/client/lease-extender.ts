@@ -33,9 +33,9 @@ const SPARE_MS = 1_000;
  */
 const COVERED_LEASES = 10;
 /**
- * The client waits `leadMs` for an extension to succeed, and then gives up the lease. The wait is split into this many
- * timer steps, so a blocked event loop costs only one step, however long the block lasts. Giving up after a block would
- * be wrong, because `standby.ts` has extended the lease meanwhile.
+ * The number of timer steps in the wait for an extension. The client gives up the lease if no extension succeeds within
+ * `leadMs`. A blocked event loop uses up only one step, however long the block lasts, because the standby extends the
+ * lease meanwhile (`standby.ts`).
  */
 const WAIT_STEPS = 20;
 /** A timer that fires this late was held up by a blocked event loop. */
@@ -44,8 +44,8 @@ const LATE_MS = 100;
 const SETTLEMENT_MS = 200;
 
 /**
- * Returns how long before its end to extend a lease. The time suffices for two tries, because the first may get no
- * answer. A short lease is extended at half of its time.
+ * Returns the lead time: how long before a lease expires the client extends it. It allows two tries, because the first
+ * may get no answer. It is at most half of `leaseMs`.
  */
 export const leadMsOf = (leaseMs: number, requestTimeoutMs: number): number =>
   Math.min(2 * requestTimeoutMs + SPARE_MS, leaseMs / 2);
@@ -75,7 +75,7 @@ export class LeaseExtender {
     if (this.#kept.delete(lease) && this.#kept.size === 0) this.#arm(NEVER);
   }
 
-  /** Renews all covers if the event loop was blocked just now, so that `COVERED_LEASES` counts anew for each block. */
+  /** Restarts all covers if the event loop was just blocked. So the limit `COVERED_LEASES` applies to each block. */
   renewAfterBlock(now: number): void {
     if (now < Math.max(this.#firesAt, this.#renewedAt) + LATE_MS) return;
     this.#renewedAt = now;
@@ -117,7 +117,7 @@ export class ActiveLease {
   /** When the client asked for the lease, or for its latest extension. */
   #askedAt: number;
   #extendAt = 0;
-  /** The client waits for an extension in `WAIT_STEPS` steps. This is the time at which the current step ends. */
+  /** When the current step of the wait for an extension ends (`WAIT_STEPS`). */
   #stepEndsAt = 0;
   #stepsLeft = 0;
   /** The time-out of the task or its topic, counted from `arrivedAt`. */
@@ -179,9 +179,9 @@ export class ActiveLease {
   }
 
   /**
-   * Hands the standby a copy of the settlement, if the task has a time-out or is older than a tenth of `leaseMs`.
-   * Without the copy, finished work would run again if the next handler blocked the event loop beyond that time-out, or
-   * beyond the task's cover.
+   * Gives the standby a copy of a settlement, to send if the next handler blocks the event loop. Otherwise the task
+   * could time out or lose its lease during the block, and finished work would run again. Skips a task that has no
+   * time-out and is younger than a tenth of `leaseMs`.
    * @param undoMs the standby holds the copy for at least this long, so that `cover()` can withdraw it
    */
   backUp(settlement: SettleRequest, undoMs = 0): void {

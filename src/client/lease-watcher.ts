@@ -2,8 +2,9 @@
  * The lease watcher keeps a long poll open on the leases of one subscriber. So a handler learns of a cancel within a
  * second, however long its lease is. A task that is settled quickly starts no poll, and so costs no call.
  *
- * A new lease needs a new poll. Aborting the old one closes its connection, and drops an answer that is in transit. On
- * a slow link, a busy worker would never get an answer. So a poll with new leases is short, and always runs to its end.
+ * A poll names a fixed set of leases, so the watcher must replace it to add a lease. Aborting a poll loses any answer
+ * in transit. On a slow link, a busy worker would lose every answer that way. So a poll that includes new leases is
+ * short, and the watcher waits for its answer before it starts the next.
  */
 
 import { ROOT_CONTEXT } from '@opentelemetry/api';
@@ -79,7 +80,8 @@ export class LeaseWatcher {
       this.#endWatch();
       const watch = {
         leases: new Map(leases.map((lease) => [lease.leaseId, lease])),
-        // In process, an abort loses nothing. And on a `TestQueue`, a short poll would not end in real time.
+        // Only a remote queue needs short polls, because aborting an in-process call loses no answer. On a `TestQueue`,
+        // a short poll would last until the test advances the clock.
         isShort: this.#backend instanceof HttpQueue && leases.some((lease) => !this.#known.has(lease)),
         controller: new AbortController(),
       };

@@ -174,7 +174,7 @@ export abstract class Drainable implements TwoPhase {
     this.#notifyIdle();
   }
 
-  /** Whether this publisher or subscriber must stay in the client's `parts` even while it has no work in flight. */
+  /** Whether to stay in the client's `parts` even without work in flight. */
   protected get isInUse(): boolean {
     return false;
   }

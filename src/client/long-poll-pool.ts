@@ -3,9 +3,9 @@ import { ANSWER_MS, abortedBy, LONGEST_TIMER_MS } from './abort.ts';
 import type { Connection } from './connection.ts';
 import { ConnectionError, isTransient } from './errors.ts';
 
-/** The longest short poll. While at most 80 calls share four connections, each call gets a turn about this often. */
+/** The maximum duration of a short poll. Each call gets a turn about this often, up to 80 calls on four connections. */
 const LONGEST_SHORT_MS = 250;
-/** The shortest short poll. It limits a connection to about 80 polls a second, unless polls return early. */
+/** The minimum duration of a short poll. It limits a connection to about 80 polls a second, unless polls end early. */
 const SHORTEST_MS = 12;
 
 /**
@@ -80,7 +80,10 @@ export interface Wait<T> {
   readonly forMs: number;
   /** Each of these ends the wait. */
   readonly signals: readonly (AbortSignal | undefined)[];
-  /** Gives the outcome if `forMs` is over, and the server does not answer. Absent: only an answer or an error does. */
+  /**
+   * Supplies the result if the server has not answered when `forMs` is over. Without this function, the wait goes on
+   * until an answer or an error arrives.
+   */
   readonly unanswered?: () => T;
 }
 
@@ -89,8 +92,9 @@ const UNANSWERED = Symbol('unanswered');
 /**
  * Polls until an answer ends the wait, or for `forMs`.
  *
- * A wait with `unanswered` may still be queued for a connection by then, although its task has ended long ago. So it
- * makes one more poll, as a first poll (see `LongPollPool`). It stays queued while other first polls get answers.
+ * A wait with `unanswered` can time out while it is queued for a connection, although its task has ended. So it makes
+ * one last poll, which returns at once (a first poll in `LongPollPool`). That poll keeps waiting for a connection as
+ * long as the server answers other first polls.
  * @returns the last answer, or the result of `unanswered`
  * @throws the reason of an aborted signal
  */
@@ -134,8 +138,8 @@ async function pollInTurns<T>(
     const { answer, isEarly } = await polls.take(signal, isFirst, async (longestMs) => {
       const askedAt = performance.now();
       turn.beganAt = askedAt;
-      // If another poll ran out of retries while this poll waited for a connection, subtracts that wait from `retryMs`.
-      // Otherwise, in an outage, the third poll in line for a connection would fail only after 3 × `retryMs`.
+      // Subtracts the wait for a connection from `retryMs`, if another poll ran out of retries meanwhile. Otherwise, in
+      // an outage, the third poll in line would fail only after 3 × `retryMs`.
       const outage = polls.outage === earlierOutage ? null : polls.outage;
       const retryLeftMs = outage === null ? retryMs : retryMs - (askedAt - queuedAt);
       if (retryLeftMs <= 0 && outage instanceof ConnectionError) throw outage;

@@ -97,7 +97,7 @@ export class Operations {
 
   call(name: ClientOperation, args: readonly unknown[]): Promise<unknown> {
     const { writes, params = [] } = OPERATIONS[name];
-    // The caller's signal also ends the retries and the wait for a connection, except for reads of an embedded queue.
+    // The caller's signal also aborts the retries and the wait for a connection. Reads of an embedded queue are exempt.
     const { signal } = (args[params.length] ?? {}) as { readonly signal?: unknown };
     const endsEarly = signal instanceof AbortSignal && (writes || this.#isRemote);
     if (!writes && !endsEarly) return this.#call(name, args, this.#closing);

@@ -2,7 +2,7 @@ import { sleep } from './abort.ts';
 import type { Backend } from './backend.ts';
 import { isRefusal } from './errors.ts';
 
-/** A worker reconnects after 10–30 % of this time, or of `returnAfterMs` if that is shorter. */
+/** Caps the delay before a reconnection. The delay is a random 10–30 % of `returnAfterMs`, so at most 3 seconds. */
 const MAX_RECONNECT_WINDOW_MS = 10_000;
 
 /**

@@ -160,9 +160,9 @@ export class Runner {
   }
 
   /**
-   * Waits until a handler returns or hangs. Once none of its tasks is open and at least one is aborted, the runner
-   * awaits the handler's running calls to the queue. The handler counts as hung if it still runs `ABORT_GRACE_MS` after
-   * those calls have ended.
+   * Waits until a handler returns or hangs. A handler must stop once none of its tasks is open, and at least one is
+   * aborted. The runner first waits for the handler's running calls to the queue, and then for `ABORT_GRACE_MS`. If the
+   * handler still runs after that, it counts as hung.
    */
   #untilHung(tasks: readonly Delivery[], call: () => ReturnType<Work>): ReturnType<Work> {
     return new Promise((resolve) => {

@@ -4,7 +4,7 @@ import { halvesOf } from '../core/halves.ts';
 import { callIn } from '../telemetry/spans.ts';
 import { isBatchWide, isRefusal } from './errors.ts';
 
-/** How long an item waits for a batch to fill while other calls, but fewer than `CALLS`, are in flight. */
+/** How long an item waits for its batch to fill while another call is in flight. At `CALLS` calls, it waits longer. */
 const LINGER_MS = 3;
 
 interface Waiting<I, O> {

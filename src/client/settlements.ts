@@ -128,9 +128,7 @@ export class Settlements {
     return entries.map((entry, at) => later.get(entry) ?? answers[at]!);
   }
 
-  /**
-   * Resends `entries` while any gets `store-unavailable`, for up to `#retryMs`. They share one call, to stay in order.
-   */
+  /** Resends `entries` until none gets `store-unavailable`, for up to `#retryMs`. One call keeps them in order. */
   #retry(entries: readonly Entry[]): Promise<readonly SettleItem[]> {
     const send = async () => allAvailable(await this.#settle(entries));
     return this.#connection.call(send, { forMs: this.#retryMs, signal: this.#closing });

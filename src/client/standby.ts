@@ -3,8 +3,8 @@
  * long: if they await the same event, Node resumes all of them before it serves a timer or a socket.
  *
  * Each lease has a *cover*: the period in which the standby extends it. Each regular extension postpones the cover, so
- * a standby is normally idle. An extension cannot save a task from its time-out. So a standby thread settles such a
- * task instead: it sends the outcome of a finished handler, or a release if the handler has not begun.
+ * a standby is normally idle. An extension does not postpone a task's time-out. So the standby thread can also settle a
+ * task: it sends the outcome of a finished handler, or releases a task whose handler has not begun.
  *
  * For a server, the standby is a thread (`standby-thread.ts`). For an embedded queue, see `core/local-leases.ts`.
  */
@@ -17,7 +17,11 @@ import type { PlainRoute } from './http-transport.ts';
 import { PROGRAM } from './standby-program.ts';
 
 export interface Standby {
-  /** @param settlement a request with one item, to send in place of an extension. Ignored for an embedded queue */
+  /**
+   * Sets the period in which the standby extends a lease.
+   * @param settlement one ack, nack or release, which the standby sends instead of extending the lease. The standby of
+   *   an embedded queue ignores it
+   */
   set(leaseId: string, cover: Cover, settlement?: SettleRequest): void;
   delete(leaseId: string): void;
   /** Applies all changes now, instead of in a microtask. Absent: they apply at once. */
@@ -25,6 +29,7 @@ export interface Standby {
 }
 
 /**
+ * Sizes in bytes for the standby thread's `settle` calls:
  * - `all`: the thread sends a call once it has reached this size, so that the body fits nginx's 1 MiB.
  * - `item`: an upper bound for the size of one extension.
  * - `settlement`: the size of the largest settlement that a standby accepts.
@@ -49,10 +54,10 @@ export interface Update {
 
 /** All clients of a process share one thread. It starts with the first lease, and ends when its last client closes. */
 let thread: Worker | null = null;
-/** The error handlers of the clients that share the lease-extension thread, by message port. */
+/** The error handler of each standby that uses the thread, by message port. */
 const users = new Map<MessagePort, (error: unknown) => void>();
 
-/** Starts the lease-extension thread. If it fails, its clients get the error. A later client starts a new one. */
+/** Starts the standby thread. If it fails, its clients get the error. A later client starts a new one. */
 function startThread(): Worker {
   // Clears `execArgv` and NODE_OPTIONS, so that the thread does not load the program's preloaded modules.
   const started = new Worker(PROGRAM, { eval: true, execArgv: [], env: { ...process.env, NODE_OPTIONS: '' } });
@@ -111,7 +116,10 @@ class ThreadStandby implements Standby {
     this.#onError(error);
   };
 
-  /** Returns the route once per `ROUTE_MS`, else null. Its certificates can change, but a copy per task is slow. */
+  /**
+   * Returns the request options at most once per `ROUTE_MS`, and otherwise null. The thread needs updates because
+   * certificates can change, but copying them with each task would be slow.
+   */
   #routeIfDue(): PlainRoute | null {
     if (performance.now() < this.#routeDueAt) return null;
     this.#routeDueAt = performance.now() + ROUTE_MS;

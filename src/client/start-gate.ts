@@ -15,9 +15,9 @@ export class StartGate {
   readonly nextTurn = eventLoopYielder();
 
   /**
-   * Waits for a `setImmediate` callback of its own, and then for any overdue `nextTurn`. Without that callback, the
-   * next handler could block the event loop before the client sees that the previous handler has finished.
-   * If the wait exceeds a task's `maxWaitMs`, the client releases that task.
+   * Waits until these tasks can start in their own `setImmediate` callback, with no `nextTurn` overdue. Otherwise their
+   * handler could block the event loop before the client sees that the previous handler has finished. Releases each
+   * task that has waited longer than its `maxWaitMs`.
    */
   async ownTurn(tasks: readonly Delivery[]): Promise<void> {
     const ends = tasks.map((task) => task.waitForStart());

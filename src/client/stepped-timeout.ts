@@ -1,12 +1,12 @@
 /**
- * Time-outs that a blocked event loop does not use up. A call needs several turns of the loop to connect, shake hands
- * and read its answer, and handlers can block each turn. So a wait is split into steps, and a block costs only one.
+ * A stepped time-out is a chain of short timers, so a blocked event loop uses up only one step of it. A call needs
+ * several turns of the loop, to connect, do the TLS handshake and read its answer. Handlers can block each turn.
  */
 import { LONGEST_TIMER_MS } from './abort.ts';
 
 /**
- * The steps of one time-out. The number must exceed the seven or so turns of a TLS call through a proxy. It must stay
- * below `WAIT_STEPS` (`lease-extender.ts`), so that an extension can be retried after a time-out.
+ * The number of steps in a time-out. It must exceed the event loop turns of a TLS call through a proxy (about seven).
+ * It must stay below `WAIT_STEPS` (`lease-extender.ts`), so that an extension can be retried after a time-out.
  */
 const STEPS = 12;
 

@@ -12,7 +12,7 @@ import type { Delivery } from './delivery.ts';
 const SNOOZE_MS = 1_000;
 /** The normal head start of a suspect lasts this long, or `leaseMs` if that is shorter. */
 const HEAD_START_MS = 30_000;
-/** The head start if the running or the new suspect is on its last attempt, which one more crash would dead-letter. */
+/** The head start if either suspect is on its last attempt. It is long, because a crash would dead-letter that task. */
 const LAST_HEAD_START_MS = 3_600_000;
 
 /** The suspects that this process has admitted, each with the time of its admission. */
@@ -30,8 +30,8 @@ export function runsSuspect(): boolean {
 }
 
 /**
- * Lets a suspect run, or snoozes it if another suspect still has its head start. A snoozed task waits in the queue,
- * because in this process a crash caused by the other suspect would cost it an attempt.
+ * Lets a suspect run, or snoozes it if another suspect still has its head start. A snoozed task waits in the queue, not
+ * in this process, so a crash here costs it no attempt.
  * @returns whether the suspect was admitted
  */
 export function admitSuspect(delivery: Delivery, leaseMs: number): boolean {

@@ -1,4 +1,4 @@
-/** An allowance is the number of leases that a topic's limits permit now or, if none, the time of the next lease. */
+/** An allowance says how many leases a topic's limits permit now. If they permit none, it says when they next will. */
 import type { TopicSettings } from './settings.ts';
 
 type LimitSettings = Pick<

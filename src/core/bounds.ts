@@ -9,7 +9,7 @@ export const SEGMENT_SIZE = 10_000;
 export const KEYSPACE_SHARDS = { min: 2, default: 32, max: 1_024 } as const;
 /** The client's batch limit: the most settlements in one settle call, and the most topics in one enqueue call. */
 export const BATCH_ENTRIES = 200;
-/** The maximum bytes that the client sends in one call. It sends a larger task in a call of its own. */
+/** The size limit of the client's batches of settlements. A larger settlement gets a call of its own. */
 export const BATCH_BYTES = 1024 * 1024;
 /** The maximum bytes of tasks in the answer to a lease call. A larger task gets an answer of its own. */
 export const ANSWER_BYTES = 4 * 1024 * 1024;
@@ -66,7 +66,10 @@ export const WAIT_MS = 60_000;
 export const BULK_MS = 3_600_000;
 
 export const LEASE_MS = { min: 100, max: 12 * 3_600_000 } as const;
-/** How long a client retries a settlement. A restart or failover gives no grace to a lease that ran out longer ago. */
+/**
+ * How long a client retries a settlement. After a restart or a failover, a lease that is overdue by more than this gets
+ * no grace period.
+ */
 export const SETTLE_RETRY_MS = 3_600_000;
 export const RUN_MS = { min: LEASE_MS.min, max: 3650 * 86_400_000 } as const;
 export const MAX_ATTEMPTS = { min: 1, max: 1_000 } as const;
@@ -123,7 +126,7 @@ export const KEY_TIME = {
   /** The penalty that a key may accumulate before the scheduler pauses it. This allows a few large calls. */
   creditMs: 20_000,
   longestPauseMs: 60_000,
-  /** A paused key is throttled: after each call, its next call of that kind waits this multiple of the duration. */
+  /** Throttles a paused key: its next call of the same kind waits this many times as long as its last call took. */
   restFactor: 50,
   longestRestMs: 5_000,
   /** The server waits this long before it refuses a paused key's call, so that the caller cannot spin on retries. */
@@ -161,9 +164,7 @@ export const ABSENT_WORKERS = 10_000;
 export const LISTED_WORKERS = 1_000;
 /** The most tasks, and the most topics, in the answer of `search`. */
 export const SEARCH_RESULTS = 20;
-/**
- * The `limit` of a request that names none: of a page of any list, of a ranking of topics, and of a search for tasks.
- */
+/** The default `limit` for a page of a list, a ranking of topics, and a search for tasks. */
 export const DEFAULT_LIMITS = { page: 100, ranking: 20, search: 50 } as const;
 /** The length of a payload in a preview. */
 export const PREVIEW_CHARACTERS = 200;

@@ -28,8 +28,8 @@ export function jsonText(value: unknown, path: string, levels = Number.POSITIVE_
     fault = text !== undefined && nestsDeeper(text, levels) ? TOO_DEEP : faultOf(value);
   } catch (error) {
     const [message = ''] = textOfError(error).split('\n');
-    // JSON.stringify failed on a BigInt, so `faultOf` finds its path. A cycle cannot trap `faultOf` here: it visits
-    // values in the same order as JSON.stringify, so it reaches the BigInt first.
+    // After a BigInt error, `faultOf` finds the BigInt's path. It cannot loop on a cycle: it visits values in the same
+    // order as JSON.stringify, so it reaches the BigInt first.
     if (message.includes('BigInt')) fault = faultOf(value);
     if (fault === null) throw refused(path, `it cannot be written as JSON: ${message}; for example: {"n": 1}`);
   }

@@ -28,8 +28,8 @@ export const KNOBS = {
    */
   openRangeGap: 100,
   /**
-   * The maximum number of tasks in one topic that wait for a retry in their original rows. Further retries move to new
-   * rows. The limit saves memory, because one call can load a thousand topics with all such rows.
+   * The maximum number of retries that a topic keeps in their original rows. Further retries move to new rows. The
+   * limit saves memory, because loading a topic reads all such rows, and one call can load a thousand topics.
    */
   retriesInPlace: 2_000,
   /** The maximum number of timers that fire in one turn of the event loop. */
@@ -63,8 +63,8 @@ export const KNOBS = {
   /** An enqueue also unparks its topic if this many commits have changed the topic since it was loaded. */
   busyTopicCommits: 10,
   /**
-   * The cut-off for new topics in a feed's scan of the active index, measured from the scan's start. Topics that enter
-   * the index later wait for the next scan. Otherwise new topics with ascending names could prolong one scan for ever.
+   * A feed's scan of the active index skips topics that were added more than this long after the scan began. The next
+   * scan finds them. Otherwise new topics with ascending names could prolong one scan for ever.
    */
   listedLaterMs: 10_000,
   /** The most feeds in the feeder's cache. A feed searches one prefix for parked topics. */
@@ -72,23 +72,23 @@ export const KNOBS = {
   /** The feeds may together hold this many names of topics, or more if the heap is large (`feed-cache.ts`). */
   feedNames: 20_000,
   /**
-   * The server refuses a lease by prefix without an API key while this many feeds wait to read the index. A call with a
-   * key is refused while `selections` feeds of that key wait.
+   * The limit on feeds that wait to read the index. At the limit, a lease by prefix fails with `busy`. A call with an
+   * API key counts only that key's feeds, and its limit is `selections`.
    */
   waitingFeeds: 10_000,
   /**
-   * The most feeds whose prefixes match one topic. A lease by priority needs one feed for each of the ten tiers, so
-   * such leases from four nested prefixes need 40.
+   * The limit on cached feeds that match one topic, because each change of the topic may update them all. It allows
+   * leases by priority from four nested prefixes, with ten feeds each (one per tier).
    */
   feedsPerTopic: 48,
   /**
-   * A topic's first commits after its load, up to this number, keep its index entries exact. After that the topic
-   * counts as busy, and its entries may be stale to save index writes (`index-entries.ts`).
+   * The number of commits for which a newly loaded topic keeps its index entries exact. Later commits may leave the
+   * entries stale, which saves index writes for busy topics (`index-entries.ts`).
    */
   exactCommits: 4,
   /**
-   * The timer reader replaces a stored timer if its topic is still busy this long after the timer fired. Otherwise the
-   * old timer would keep the reader's stored position from advancing.
+   * How long a fired timer may stay in the timer index before the timer reader replaces it. The reader's stored
+   * position cannot advance past such a timer.
    */
   timerRenewalMs: 15_000,
   /**
@@ -112,15 +112,15 @@ export const KNOBS = {
   /** How long one read or write counts against its transfer window. */
   transferMs: 1_000,
   /**
-   * A read pins new rows in the cache, so that they are not evicted. If the cache grows by more than this meanwhile,
-   * the pin ends and the read restarts.
+   * How far the cache may grow during one read. The read's pin keeps all newly cached rows from being evicted. Above
+   * this limit, the cache drops the pin, and the read restarts.
    */
   pinnedBytes: 64 * MIB,
   /** A topic with many open tasks can load slowly. After this time, a batch of topics continues without it. */
   slowLoadMs: 1_000,
   /**
-   * The most pages of open tasks that a log may have for its topic to load in a batch. A topic with more loads
-   * separately (`engine/loading/slow-loads.ts`).
+   * A topic loads separately from its batch if one of its logs has more pages of open tasks than this
+   * (`engine/loading/slow-loads.ts`).
    */
   quickPages: 2,
   /** The size of each `ReadBudget` pool for decoding payloads and results, in bytes after parsing. */
@@ -192,7 +192,7 @@ export const KNOBS = {
   backgroundTopics: 8,
   /** How long one woken lease call may read rows or search before the other waiting calls wake. */
   wokenCallMs: 200,
-  /** After a server tells a peer about a topic's tasks, it waits this long to offer the rest to other calls. */
+  /** The delay between telling a peer about a topic's ready tasks, and offering the remaining tasks to other calls. */
   peerOfferMs: 50,
   /** The minimum time between two writes of the timer reader's position in a shard, except right after a start. */
   timerPositionMs: 5_000,
@@ -204,8 +204,9 @@ export const KNOBS = {
    */
   serviceBacklog: 1_000,
   /**
-   * Due topics are shed only while more topics than this wait for the services, or if fewer take much memory. The timer
-   * reader is paused in both cases, so the services get to work before it loads the shed topics again.
+   * The server may shed topics (evict them despite due work) while more than this many wait for the services. It also
+   * sheds them if they take too much memory. The timer reader pauses in both cases, so the services catch up before it
+   * reloads those topics.
    */
   shedBacklog: 3_000,
   /** The timer look-ahead starts when the timer reader lags by more than this. It also sleeps this long when idle. */
@@ -216,10 +217,7 @@ export const KNOBS = {
   lookaheadPages: 10,
   /** The number of shards that the timer look-ahead reads at once. Each holds a page in memory. */
   lookaheadShards: 32,
-  /**
-   * The most topics that the timer look-ahead may have loaded early. A topic counts for as long as a service has work
-   * for it.
-   */
+  /** The maximum number of topics that the timer look-ahead has preloaded, and that still have work for a service. */
   lookaheadTopics: 50,
   /**
    * How many ranges of tasks the completion scanner reads at most when it visits a log. The limit keeps a long log from
@@ -248,9 +246,8 @@ export const KNOBS = {
    */
   wideSearches: 30,
   /**
-   * How many searches the woken lease calls above `wideSearches` may make together for one commit. A call needs one
-   * search for each topic or prefix. Without this budget, one event could wake hundreds of such calls, and stall the
-   * server (Q10).
+   * The budget of searches that all wide lease calls (`wideSearches`) share in one commit. A call needs one search for
+   * each topic or prefix. Without this budget, one event could wake hundreds of wide calls, and stall the server (Q10).
    */
   searchesPerCommit: 5_000,
   /** The number of pages of open tasks that the loader reads at once in a log. */
@@ -310,15 +307,15 @@ export const KNOBS = {
   /** The maximum size of the commits that share a journal record. A larger commit gets a record of its own. */
   recordBytes: MIB,
   /**
-   * Rows that could not be written to their tables are copied into the next journal record, up to this many bytes. With
-   * more, commits wait for the table writes.
+   * The maximum size of the rows that a journal record carries over from the record that it overwrites. These rows are
+   * not in the tables yet. Above the limit, commits wait for the table writes.
    */
   carriedBytes: 10 * MIB,
-  /** The store writes content from this size up straight to the tables. The journal record holds a reference. */
+  /** Content of at least this size goes straight to the tables. The journal record holds only a reference. */
   largeBytes: 16 * KIB,
   /** If a journal record would exceed `recordBytes`, the store uses this lower threshold instead of `largeBytes`. */
   largeInLargeRecordBytes: KIB,
-  /** The store writes content from this size up before its commit, so it delays no other commit. */
+  /** Content of at least this size is written before its commit, so that it delays no other commit. */
   writeAheadBytes: 128 * KIB,
   /** The most content that one decision may put into a journal record. It leaves 2 MiB of the record for other data. */
   journaledContentBytes: 10 * MIB,
@@ -341,7 +338,7 @@ export const KNOBS = {
    * partition. The time of a stop or a failover grows with that number.
    */
   backlogPartitions: 2_000,
-  /** While a tenant is active, the write-behind starts no further partition while this many rows are under way. */
+  /** The write-behind's limit on rows in flight while a tenant is active. At the limit, further partitions wait. */
   pacedRows: 200,
   /** The maximum number of rows in one batch of writes. */
   batchRows: 100,
@@ -359,7 +356,7 @@ export const KNOBS = {
   pageRows: 100,
   /** The page size for scans of a whole table. */
   scanRows: 250,
-  /** The number of deleted rows that `placeholderRun` passes in one read. Cassandra warns above 1,000 tombstones. */
+  /** The number of deleted rows that `placeholderRun` skips in one read. Cassandra warns above 1,000 tombstones. */
   skippedRows: 1_000,
   /** The maximum number of keys in one read. */
   readKeys: 100,
@@ -392,8 +389,8 @@ export const KNOBS = {
   /** How long a server waits to poll a peer again, if the peer answered early and lease calls still wait. */
   repollMs: 250,
   /**
-   * A server long-polls its peers for each set of topics and priorities that lease calls ask for. It keeps polling for
-   * at most this many sets that no call uses now, because each takes a connection to each peer.
+   * The maximum number of unused selections for which a server keeps long-polling its peers. A selection is the set of
+   * topics and priorities that a lease call asks for. Each takes a connection to each peer.
    */
   idleSelections: 16,
   /** The size of the cache that records, for each set of topics and priorities, which server a lease asks first. */

@@ -38,9 +38,9 @@ export const roomInShare = ({ limit, share }: { limit: number; share: number }, 
   Math.ceil((limit - (total - own)) * share) - own;
 
 /**
- * The most that one API key's leases count towards a budget (Q10). Shares are checked when a lease is granted, but a
- * key can exceed its share later: a server inherits the key's leases from a peer, or the key's topics grow. Counting
- * all of that would let the key shut out the others.
+ * Caps how much of a budget one API key's leases count as used (Q10). Without the cap, a key above its share could shut
+ * out the others. A key can exceed its share after its leases were granted: a server inherits them from a peer, or the
+ * key's topics grow.
  */
 export const mostCountedOf = (limit: number): number => Math.ceil(limit * KEY_SHARE.allTopics);
 

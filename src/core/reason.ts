@@ -34,9 +34,9 @@ const AFTER_STATUS =
 const CONTEXT = 24;
 
 /**
- * Whether a number from 400 to 599 is a status code, and not an id. In doubt, a common code counts as a status. If that
- * is wrong, similar dead letters fall into separate groups. The opposite mistake is worse: it merges different
- * failures, and a user could discard tasks that can still succeed.
+ * Whether a number from 400 to 599 is a status code, and not an id. In doubt, a common code counts as a status.
+ * Mistaking an id for a status only splits a group of dead letters. The opposite mistake merges different failures, so
+ * a user could discard tasks that can still succeed.
  */
 function isStatus(text: string, at: number): boolean {
   const [before, after] = [text.slice(Math.max(0, at - CONTEXT), at), text.slice(at + 3, at + CONTEXT)];

@@ -172,11 +172,11 @@ export const isAhead = ({ firedUpTo }: Pick<ScheduleState, 'firedUpTo'>, now: nu
 /**
  * Returns the time after which to look for a schedule's next firing. Usually that is `firedUpTo`.
  *
- * If `firedUpTo` is well in the future, the search follows the current clock instead. The clock may have been fast at
- * the last firing, and the schedule must not stall until `firedUpTo`.
+ * If `firedUpTo` is far in the future, the search starts at `now` instead. The clock may have been fast at the last
+ * firing, and the schedule must not stall until `firedUpTo`.
  *
- * The clock may also be slow now. So the row keeps `firedUpTo` until the next firing. If the clock is corrected before
- * then, no firing is repeated.
+ * The row still keeps `firedUpTo` until the next firing, because the current clock may be the wrong one. If it is
+ * corrected before that firing, no firing is repeated.
  */
 export function firesAfter(row: Pick<ScheduleState, 'firedUpTo' | 'nextAt'>, now: number): number {
   const { firedUpTo, nextAt } = row;

@@ -9,8 +9,7 @@ export interface TlsCredentials {
 }
 
 /**
- * Credentials, or a function that returns them. The function is called for each connection, so certificates can be
- * renewed.
+ * Credentials, or a function that returns the current ones. A function lets you renew certificates without a restart.
  */
 export type TlsSource = TlsCredentials | (() => TlsCredentials);
 

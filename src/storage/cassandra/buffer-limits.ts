@@ -3,7 +3,7 @@
 import { KNOBS } from '../../core/knobs.ts';
 import { heapSize } from '../../heap-size.ts';
 
-/** A small heap lowers `KNOBS.unwrittenBytes` to this. */
+/** The share of the heap that unwritten rows may take. On a small heap, it is below `KNOBS.unwrittenBytes`. */
 const HEAP_SHARE_BYTES = Math.floor(heapSize() / 8);
 
 /** The store refuses new tasks while the row buffer holds more unwritten bytes than this. */

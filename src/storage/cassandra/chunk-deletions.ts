@@ -19,8 +19,8 @@ export function chunkDeletions(entry: Entry, after: Row | null, time: number): r
   const { table, key, durable, chunks } = entry;
   if (!hasParts(table) || (durable === null && chunks.length === 0)) return [];
   const [old, task] = [durable as Task | null, after as Task | null];
-  // A row that was read from the tables does not show whether its content is stored in chunks. So this assumes chunks
-  // for all content that reaches the lowest threshold for chunking.
+  // Assumes that a value has chunks if it reaches the lowest threshold for chunking. A row that was read from the
+  // tables does not show whether it has any.
   const leastBytes = Math.min(KNOBS.largeBytes, KNOBS.largeInLargeRecordBytes, KNOBS.writeAheadBytes);
   const replaced = CONTENTS.filter(
     (column) => (old?.[column]?.length ?? 0) >= leastBytes && old![column] !== task?.[column],

@@ -55,7 +55,7 @@ export function entryWrites(before: CheckpointRow | null, after: CheckpointRow |
   return writes;
 }
 
-/** The writes that restore a checkpoint's entries, and delete those in the other lanes that its log can use. */
+/** Returns the writes that repair a log's index entries. They add its entries, and remove it from its other lanes. */
 export function rewrites(log: CheckpointRow, time: number): IndexWrite[] {
   const others = [...new Set([log.tier, ORDERED_TIER, OTHER_LANE])].filter((lane) => lane !== log.lane);
   return [...entryWrites(null, log, time), ...others.flatMap((lane) => entryWrites({ ...log, lane }, null, time))];
@@ -102,8 +102,8 @@ export class IndexTables {
       this.#breaker.readRange({ ...query, columns: ['topic', 'listedAt'] }),
     );
     const { entries, next } = activePage(rows as unknown as readonly ActiveEntry[], limit);
-    // If a full page ends with a deletion marker, reports that topic as active anyway. The limit may have cut off a
-    // live entry for another tier of the topic. The next page begins after the topic, so it would miss that entry.
+    // Keeps the last topic of a full page, even if its last row is a deletion marker. The page limit may have cut off a
+    // live row for another tier of that topic. The next page starts after the topic, so it would miss that row.
     const cut = next !== null && entries.at(-1)!.listedAt === MARKER ? [{ ...entries.at(-1)!, listedAt: 0 }] : [];
     return { entries: [...entries.filter(({ listedAt }) => listedAt !== MARKER), ...cut], next };
   }

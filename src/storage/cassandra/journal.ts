@@ -29,8 +29,8 @@ const HEADER = -1;
  */
 const TRUSTED_MS = 3_600_000;
 /**
- * A new journal expires after this long, unless it gets a commit. This cleans up after a server that dies or gives up
- * before it registers in the table `server`, because no peer knows of its journal.
+ * The TTL of a new journal, until its first commit. A server may die or give up before it registers in the table
+ * `server`. No peer knows of its journal then, so only the TTL removes it.
  */
 const UNUSED_TTL_S = 86_400;
 /**
@@ -59,7 +59,7 @@ export class Journal {
   #revision = 0;
   /** The latest time that `nextTime` returned, in microseconds. */
   #lastTime = 0;
-  /** Until when the server relies on its journal being open, by the wall clock. */
+  /** The wall-clock time until which `whileOpen` assumes that the journal is open. */
   #trustedUntil = Number.NEGATIVE_INFINITY;
   /** The running read of the header, which all waiting writes share. */
   #checking: Promise<void> | null = null;

@@ -62,7 +62,7 @@ function newValuesOf({ table, before, after }: Change): readonly NewValue[] {
   );
 }
 
-/** Returns a test for whether a value is a copy from an earlier row of its task. */
+/** Returns a predicate: whether a value was copied from its task's previous row, as when the task moves. */
 function movedAmong(changes: readonly Change[]): (value: NewValue) => boolean {
   const earlier = changes.flatMap(({ table, before }) => (hasParts(table) && before !== null ? (before as Task) : []));
   const byUid = new Map(earlier.map((task) => [task.uid, task]));

@@ -1,10 +1,10 @@
 /**
  * The placeholder merger replaces a run of placeholders (`table-writer.ts`) with one range tombstone. It serves the
- * tables that are read as lists, such as `schedule`. Without it, each list would pass all rows that were deleted in the
- * last ten days. With it, only the first list does, and later lists cost in proportion to the live rows.
+ * tables that are read as lists, such as `schedule`. Without it, each listing would scan all rows that were deleted in
+ * the last ten days. With it, only the first listing does.
  *
- * The range tombstone must not delete a row that the read has missed. So its timestamp is one up to which the tables
- * had all changes when the read began. Only the owner of shard 0 knows such a timestamp.
+ * The range tombstone must not delete a row that the read has missed. So it gets the timestamp up to which the tables
+ * were complete when the read began. Only the owner of shard 0 knows that timestamp.
  *
  * The first and the last placeholder of a run stay. So each tombstone still lies next to a live row, and the limit of a
  * read still bounds its tombstones.
@@ -32,8 +32,8 @@ export class PlaceholderMerger {
 
   /**
    * Call this before a read of `table` begins.
-   * @returns a function that merges a run from that read in the background. It does nothing while another merge is
-   * running. The next list then finds the run again, as it does after a failed merge
+   * @returns a function that merges a run from that read in the background. It skips the run while another merge is
+   *   running. The next listing finds a skipped or failed run again
    */
   beforeRead(table: Paged): (run: PlaceholderRun) => void {
     if (!this.#shardTable.owns(0)) return () => {};

@@ -1,8 +1,8 @@
 /**
- * A read may fetch a row from the tables just before the write-behind replaces it. So each running read has a *pin*,
- * which keeps the newer row in the row buffer. A pin covers only the topics or prefixes that the read asks for.
- * Otherwise one slow read would fill the buffer with the tasks of all tenants (Q10). A read of an index pins all
- * checkpoints, but those are small.
+ * A *pin* keeps rows in the row buffer while a read runs. The read may fetch a row just before the write-behind
+ * replaces it, and then needs the newer row from the buffer. A pin covers only the topics or prefixes that the read
+ * asks for. Otherwise one slow read would fill the buffer with the tasks of all tenants (Q10). A read of an index pins
+ * all checkpoints, but those are small.
  */
 import type { Table } from '../tables.ts';
 import { layoutOf, valueIn } from './partition-layout.ts';

@@ -5,10 +5,10 @@
  * One record is in flight at a time. If Cassandra refuses it, its commits fail, and so do all later ones, which may
  * build on them. The row buffer then rolls back to its durable state.
  *
- * If a write to the tables has failed, the record must carry its data instead: large content, or the rows of the old
- * record that it overwrites. If the record is then too large, the batcher waits up to `TABLES_MS` for those writes. If
- * rows that the tables refuse still fill the record, no later commit could succeed either. So the server abandons its
- * journal. A failover then recovers all shards except those with refused rows.
+ * A record must also carry data that the tables lack: large content whose write has failed, and unwritten rows of the
+ * record that it overwrites. If that makes it too large, the batcher waits up to `TABLES_MS` for the table writes. If
+ * refused rows still fill the record, no later commit can succeed, so the server abandons its journal. A failover then
+ * recovers all shards except those with refused rows.
  */
 import { backoffMs } from '../../core/backoff.ts';
 import { KNOBS } from '../../core/knobs.ts';

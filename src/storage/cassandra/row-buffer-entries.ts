@@ -45,7 +45,7 @@ export interface Entry {
   bytes: number;
   /** The estimated size of the row when it entered the buffer. */
   readonly baseBytes: number;
-  /** Whether the indexes are wrong about this checkpoint. If so, each write of the row rewrites its entries. */
+  /** Whether this checkpoint's index entries need a repair. If so, each write of the row rewrites them. */
   isUnindexed: boolean;
   /** The chunks that this server has written for the durable state, or for a record in flight. */
   chunks: readonly Chunks[];
@@ -68,8 +68,8 @@ export interface Partition {
   readonly entries: Map<string, Entry>;
   readonly trims: Trim[];
   /**
-   * Deletions of chunks and of timer partitions that are in the journal, and wait for the write-behind. They follow
-   * from each single change, so a write that merges several changes could not derive them. The key is `deletionName`.
+   * Durable deletions of chunks and timer partitions that wait for the write-behind, by `deletionName`. They need their
+   * own list, because the write-behind skips the intermediate row states from which they follow.
    */
   readonly deletions: Map<string, Write>;
   /** The write in flight, and the row states that it will leave in the tables. Null: no write is in flight. */
@@ -94,8 +94,8 @@ export interface Draft {
   readonly states: ReadonlyMap<Entry, Row | null>;
   readonly trims: readonly (readonly [Partition, Trim])[];
   /**
-   * This draft overwrites an old journal record. These partitions have changes in that record that are not in the
-   * tables yet. The draft repeats those changes, so that they are not lost.
+   * The partitions with unwritten changes in the journal record that this draft overwrites. The draft repeats those
+   * changes, so that they are not lost.
    */
   readonly moved: ReadonlySet<Partition>;
   readonly deletions: readonly (readonly [Partition, Deletion | IndexWrite])[];
@@ -147,7 +147,7 @@ export function addWrites(writes: Write[], entry: Entry, before: Row | null, aft
 export const deletionName = (cells: Cells): string => JSON.stringify(cells);
 
 /**
- * Forces a rewrite of columns whose chunks are about to be deleted, by returning `written` without those columns.
+ * Returns `written` without the columns whose chunks are about to be deleted, which forces a rewrite of those columns.
  * Example: a payload changes from A to B and back to A. The first change schedules the deletion of A's chunks. So A
  * must be written again, although the payload looks unchanged.
  */

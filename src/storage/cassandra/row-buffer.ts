@@ -162,7 +162,7 @@ export class RowBuffer {
     for (const partitions of [this.#dirty, this.#writing]) {
       for (const [partition, first] of partitions) if (first <= overwritten) moved.add(partition);
     }
-    // The new record overwrites the record that holds unwritten changes of `moved`, so it repeats those changes. That
+    // Repeats the unwritten changes of `moved`, because the new record overwrites the record that holds them. That
     // includes writes in flight, which may still fail.
     for (const partition of moved) {
       for (const write of [...(partition.writing?.writes ?? []), ...unwrittenOf(partition).writes]) writes.push(write);
@@ -184,7 +184,7 @@ export class RowBuffer {
     for (const partition of moved) {
       if (this.#writing.has(partition)) this.#writing.set(partition, record);
       if (!this.#dirty.has(partition)) continue;
-      // Keeps the partition at the front, and due. Behind younger ones, it would hide that the write-behind lags.
+      // Keeps the partition overdue, and in its place. Moving it to the end of `#dirty` would hide the write lag.
       this.#dirty.set(partition, record);
       partition.dirtyAt = Number.NEGATIVE_INFINITY;
     }

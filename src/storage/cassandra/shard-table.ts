@@ -63,7 +63,7 @@ export interface View {
   readonly shards: readonly Shard[];
 }
 
-/** The partition key of all owners in `shard`, and all rows in `server`. So one batch can move several shards. */
+/** The partition key in the tables `shard` and `server`. With one partition, one batch can move several shards. */
 const PART = 'all';
 /** The key of a marker row, which records the table's last change. It sorts before the shards. */
 const MARKER = { part: PART, shard: -1 };
@@ -77,7 +77,7 @@ const KEEP_JOURNAL_MS = 86_400_000;
  * per start, and each poll must read them all.
  */
 const CRASH_LOOP_KEEP_MS = 600_000;
-/** How long the journal of a dead server without shards stays open. Meanwhile, each new server takes it for alive. */
+/** How long the journal of a dead server without shards stays open. Until then, new servers first presume it alive. */
 const KEEP_OPEN_MS = 600_000;
 
 export class ShardTable {
@@ -96,7 +96,7 @@ export class ShardTable {
   readonly #releases = new Map<number, number>();
   /** Journal replays by shard. If `take` stops waiting for a replay, the next `take` waits for the same replay. */
   readonly #replays = new Map<number, { readonly since: number | null; readonly done: Promise<void> }>();
-  /** The last read of the whole table. Null: that read may lack a part of the marker's change. */
+  /** The cached rows of the table, valid until the marker changes. Null: there is no complete read to cache. */
   #known: { readonly marker: Cells; readonly shards: readonly Shard[] } | null = null;
   #hadUnreadableJournal = false;
 
@@ -113,8 +113,8 @@ export class ShardTable {
   }
 
   /**
-   * Numbers the periods in which this server owns a shard. Callers compare two numbers to detect a release, even if the
-   * server has regained the shard since. Null: the server does not own the shard now.
+   * Returns the ownership epoch of a shard: how often this server has released it. A changed epoch reveals a release,
+   * even if the server has regained the shard since. Null: the server does not own the shard now.
    */
   tenureOf(shard: number): number | null {
     return this.owns(shard) ? (this.#releases.get(shard) ?? 0) : null;
@@ -156,7 +156,7 @@ export class ShardTable {
    * Takes shards that all have the same former owner.
    * @param prepare runs when the former owner is fenced, and the tables have its rows
    * @param waitMs how long to wait for the replay of a shard. Default: until it ends
-   * @returns the taken shards, or none if another server was faster. It leaves out shards whose rows are not written
+   * @returns the taken shards, or none if another server was faster. It omits shards whose replay failed or still runs
    */
   async take(wanted: readonly Shard[], prepare?: () => Promise<void>, waitMs?: number): Promise<readonly number[]> {
     let shards = wanted;
@@ -311,7 +311,7 @@ export class ShardTable {
     const keepMs = others.length > KNOBS.formerServers ? CRASH_LOOP_KEEP_MS : KEEP_JOURNAL_MS;
     for (const { name, secret, revision } of others) {
       if (revision !== null) {
-        // Closes the journal, so that a later `cleanUp` deletes it. Its server owns no shard, so no failover would.
+        // Closes the journal, so that a later `cleanUp` deletes it. No failover closes it: its server has no shard.
         const isOld = clock.now() - revision / 1_000 >= KEEP_OPEN_MS;
         if (isOld && presumedDead.includes(name)) await closeJournal(this.#keyspace, name);
         continue;

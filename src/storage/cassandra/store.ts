@@ -157,8 +157,8 @@ export class CassandraStore implements AuditableStore {
   }
 
   /**
-   * Runs a read of rows that may have large content. Only their owner can tell damage from a deletion in progress,
-   * because only its row buffer knows of the deletion. Any other server may see a task without its chunks.
+   * Runs a read of rows that may have large content. Missing chunks prove damage only on the shard's owner. Another
+   * server may see a deletion in progress, which only the owner's row buffer knows of.
    * @throws QueueError `not-owner` instead of StoreDamagedError, unless this server was the owner throughout the read
    */
   #readContent<T>(table: Table, keys: readonly object[], read: () => Promise<T>): Promise<T> {

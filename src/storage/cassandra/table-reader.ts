@@ -76,7 +76,7 @@ export class TableReader {
 
   /**
    * Checks that a fetched row has all its large content. Call it only for rows that have no newer state in the row
-   * buffer. A row with a newer state may rightly lack chunks, because they can be deleted between two pages of a read.
+   * buffer. An outdated row may lack chunks, because they can be deleted between two pages of a read.
    * @throws StoreDamagedError
    */
   checkContent(table: Table, row: Row): Row {

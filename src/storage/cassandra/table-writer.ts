@@ -29,11 +29,14 @@ import { GRACE_S, wideTableOf } from './wide-tables.ts';
 const SHARED = { bytes: 5 * 1024, partitions: 10 };
 /** The seconds added to each TTL, because the nodes' clocks may differ. */
 const EXPIRY_SLACK_S = 60;
-/** The minimum TTL. It exceeds `gc_grace_seconds`, because a row with a shorter TTL would linger as a tombstone. */
+/**
+ * The minimum TTL, just above `gc_grace_seconds`. An expired cell remains a tombstone until `gc_grace_seconds` after
+ * its write. With this TTL, Cassandra can purge the cell as soon as it expires.
+ */
 const MIN_TTL_S = GRACE_S + EXPIRY_SLACK_S;
 /** The latest expiry that Cassandra can store in 32 bits (January 2038), in seconds since 1970. */
 const LAST_EXPIRY_S = 2 ** 31 - 2;
-/** `writeAll` gives up after this many attempts in a row that wrote nothing of a partition. */
+/** `writeAll` gives up after this many consecutive attempts on one partition have written nothing. */
 const FRUITLESS_ATTEMPTS = 2;
 /**
  * `writeAll` gives up early if a retry writes nothing, and no partition has made progress for this long. Another retry
@@ -81,8 +84,8 @@ export class TableWriter {
   /**
    * Writes rows of one partition, and the index entries of its checkpoints. Removes each finished write from
    * `unwritten`, so a retry repeats only the rest. Otherwise one failed request would restart a large partition.
-   * @param concurrency the most batches under way for a large partition. By default, that is half of the limit for all
-   * partitions. Sequential writes would take seconds, and delay a failover
+   * @param concurrency the limit on this partition's batches in flight. Default: half of `KNOBS.concurrentBatches`. One
+   *   batch at a time would take seconds for a large partition, and delay a failover
    */
   async write(
     unwritten: Set<Write>,
@@ -116,7 +119,7 @@ export class TableWriter {
     // Shares a request with other partitions, up to `SHARED.bytes`. Each batch counts with a minimum size, so that at
     // most `SHARED.partitions` batches fit.
     const isWritten = await this.#writeShared(writes, Math.max(batches[0]!.bytes, SHARED.bytes / SHARED.partitions));
-    // Retries alone, because the shared request may have failed for another partition's lack of a quorum.
+    // Retries these rows alone, because the shared request may have failed on another partition that has no quorum.
     if (!isWritten) await this.#writeBatch(writes);
     onWritten(writes);
   }

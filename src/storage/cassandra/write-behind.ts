@@ -28,13 +28,12 @@ const RETRY = { backoffMs: 100, maxBackoffMs: 2_000 };
 export const FLUSH_TIMEOUT_MS = 10_000;
 const FLUSH_POLL_MS = 10;
 /**
- * The pace beside tenants:
- * - `KNOBS.pacedRows` rows may be under way. A partition counts as `rowsPerPartition` more, for its requests.
- * - If even the fastest write has taken longer than `nearMs`, the database is distant. The limit grows in proportion.
- * - After partitions have waited for one tick, the store is behind. After `patientTicks`, the limit doubles with each
+ * The limits that pace writes while a tenant is active:
+ * - Up to `KNOBS.pacedRows` rows may be in flight. A partition's request overhead counts as `rowsPerPartition` rows.
+ * - If even the fastest write took longer than `nearMs`, the limit grows in proportion to that latency.
+ * - Once partitions have waited for one tick, `isBehind` is true. After `patientTicks`, the limit doubles with each
  *   tick. The engine never throttles leases and acks, so they could otherwise keep the store behind for ever.
- * - A write counts for at most `countsMs` for each `KNOBS.pacedRows` of its rows, so that a silent node does not hold
- *   up all others.
+ * - A write stops counting after `countsMs` per `KNOBS.pacedRows` rows, so that a hanging node cannot block the rest.
  * - While partitions wait, the service checks for room every `pollMs`.
  * - One partition has at most `batches` requests under way.
  */
@@ -189,7 +188,7 @@ export class WriteBehind {
     }
   }
 
-  /** How many times slower than a near database the fastest write was. */
+  /** The latency factor: the duration of the fastest write divided by `PACE.nearMs`, and at least 1. */
   get #distance(): number {
     return Math.max(1, (this.#fastestMs ?? 0) / PACE.nearMs);
   }

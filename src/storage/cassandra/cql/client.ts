@@ -32,8 +32,8 @@ const RECONNECT_MS = { first: 250, most: 500 } as const;
 /** The maximum number of attempts for a read or an unconditional write. */
 const ATTEMPTS = 3;
 /**
- * The client stops retrying a request this long after its first attempt. Only a paused process takes so long, and peers
- * may have fenced it meanwhile. Failing the write makes `Journal.whileOpen` check for a fence.
+ * The deadline for retries, counted from a request's first attempt. Only a paused process reaches it, and peers may
+ * have fenced that process meanwhile. The write then fails, which makes `Journal.whileOpen` check for a fence.
  */
 const RETRY_WITHIN_MS = ATTEMPTS * CALL_MS;
 /** The maximum number of concurrent requests. The driver refuses more than 2,048 on one connection. */
