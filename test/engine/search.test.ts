@@ -5,7 +5,8 @@ import { shortIdOf } from '../../src/core/short-id.ts';
 import { mergeSums } from '../../src/engine/queries/merge-answers.ts';
 import { addDeadLetters, nackNext, tasksOf } from '../support/queue.ts';
 import { test } from './support/fixtures.ts';
-import { Server } from './support/server.ts';
+import { fill, namesOf, restart } from './support/parking.ts';
+import { Server, started } from './support/server.ts';
 
 test('finds a task by each form of its id, also after a move, and topics by part of their names', async ({ queue }) => {
   await queue.enqueue('crawl/a', [{ payload: 0 }, { payload: 0 }]);
@@ -253,4 +254,14 @@ test('a redrive keeps the cached results of other tenants (Q10)', async () => {
   await addDeadLetters(queue, 'b/1', 1);
   await queue.redrive('a/*');
   expect(await counts()).toEqual([0, 0, 1]);
+});
+
+test('a scan with a key of many prefixes loads only one page of topics (Q10)', async () => {
+  const { server, queue } = await started();
+  const prefixes = namesOf('p', 10).map((name) => `${name}/`);
+  for (const prefix of prefixes) await fill(queue, namesOf(prefix, 300));
+  const restarted = await restart(server, { topicBytes: 2 ** 21 });
+  const { loads } = restarted.status();
+  expect(await restarted.scanTasks({ state: 'dead' }, prefixes)).toMatchObject({ after: '~p0001/0199' });
+  expect(restarted.status().loads - loads).toBeLessThan(600);
 });

@@ -4,6 +4,7 @@
  * docs/adr/0018-history-and-search.md.
  */
 
+import { listTopicsBelow } from '../../api/list-topics.ts';
 import type { FindTasksRequest, FoundTasks, ScannedTasks, ScanTasksRequest, TaskInfo } from '../../api/queue.ts';
 import { invalidCursor } from '../../api/validate.ts';
 import { mayUse } from '../../core/api-key.ts';
@@ -16,7 +17,7 @@ import { ignoreDamage } from '../parking/with-topics.ts';
 import { forAll } from '../state/cache-miss.ts';
 import type { Topic } from '../state/topic.ts';
 import { checkState, mayHave, readCursor, readPage } from './list-tasks.ts';
-import { changedAt, mergeFoundTasks, mergeTopicPages, splitScanCursor } from './merge-answers.ts';
+import { changedAt, mergeFoundTasks, splitScanCursor } from './merge-answers.ts';
 import { type KeyPrefixes, largestTopics, withSearchBudget } from './search-box.ts';
 import { topics as listTopics } from './topic-info.ts';
 
@@ -145,10 +146,10 @@ async function scan(engine: Engine, request: ScanTasksRequest, only: KeyPrefixes
   const collector = new Collector(engine, request);
   if (typeof after !== 'string' || !after.includes('~')) throw invalidCursor(after);
   const start = splitScanCursor(after);
-  const limit = MAX_TOPICS.scan;
-  const begins = rangesOf(prefix, only);
-  const pages = await Promise.all(begins.map((prefix) => listTopics(engine, { prefix, after: start.topic, limit })));
-  const topicPage = mergeTopicPages(pages, { limit });
+  const topicPage = await listTopicsBelow(rangesOf(prefix, only), (request) => listTopics(engine, request), {
+    limit: MAX_TOPICS.scan,
+    after: start.topic,
+  });
   const isResumed =
     start.position !== undefined && isInScope(start.topic, prefix, only) && engine.owns('task', { topic: start.topic });
   const names = [

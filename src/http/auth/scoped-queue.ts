@@ -11,6 +11,7 @@
 
 import { randomUUID } from 'node:crypto';
 import { enqueueInParts, refusal } from '../../api/enqueue-parts.ts';
+import { listTopicsBelow } from '../../api/list-topics.ts';
 import {
   type FullArgs,
   type Implementations,
@@ -31,7 +32,6 @@ import type {
   TaskFlow,
   TaskInput,
   TopicPage,
-  TopicSummary,
 } from '../../api/queue.ts';
 import { mayUse, narrowPrefix } from '../../core/api-key.ts';
 import { DEFAULT_LIMITS } from '../../core/bounds.ts';
@@ -169,21 +169,8 @@ export class ScopedQueue extends QueueBase implements TopicQueue {
   }
 
   async #listTopics({ prefix = '', limit = DEFAULT_LIMITS.page, after }: FullArgs<'topics'>[0]): Promise<TopicPage> {
-    const found: TopicSummary[] = [];
-    for (const narrowed of narrowPrefix(this.#prefixes, prefix)) {
-      // Once the page is full, the call only checks whether a next page exists.
-      const isFull = found.length === limit;
-      const request = {
-        prefix: narrowed,
-        limit: isFull ? 1 : limit - found.length,
-        ...(after !== undefined && { after }),
-      };
-      const page = await this.#queue.topics(request);
-      if (!isFull) found.push(...page.topics);
-      const hasMore = isFull ? page.topics.length > 0 : page.after !== undefined;
-      if (hasMore) return { topics: found, after: found.at(-1)!.topic };
-    }
-    return { topics: found };
+    const prefixes = narrowPrefix(this.#prefixes, prefix);
+    return listTopicsBelow(prefixes, (request) => this.#queue.topics(request), { limit, after });
   }
 
   /** Checks that the key may write to a topic. @throws QueueError `topic-invalid`, `forbidden` */
