@@ -284,10 +284,8 @@ export const KNOBS = {
   scanSliceTopics: 50,
   /** The maximum number of results in the query cache. */
   cachedResults: 64,
-  /** The maximum number of topics in all cached results. */
-  cachedResultTopics: 15_000,
-  /** The maximum memory of the evicted topics that cached results keep in the heap (Q10). */
-  cachedEvictedBytes: 16 * MIB,
+  /** The maximum memory of all cached results. The evicted topics that they hold may take as much again (Q10). */
+  cachedResultBytes: 12 * MIB,
 
   // ── The Cassandra store
   /** The number of task ids in one partition. */

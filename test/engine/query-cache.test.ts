@@ -1,5 +1,6 @@
 import { setImmediate } from 'node:timers/promises';
 import { expect, test, vi } from 'vitest';
+import { KNOBS } from '../../src/core/knobs.ts';
 import { QueryCache } from '../../src/engine/queries/query-cache.ts';
 import { setKnobs } from '../simulation/world/knobs.ts';
 import { releaseAll } from '../support/queue.ts';
@@ -45,23 +46,45 @@ test('a failed scan is not cached', async () => {
   expect(await cache.share('all', async () => 1)).toBe(1);
 });
 
-test('results that hold many topics evict each other (Q10)', async () => {
+test('large results evict each other (Q10)', async () => {
   let [now, scans] = [0, 0];
   const cache = new QueryCache(() => now++);
-  const scan = (query: string) =>
-    cache.share(
-      query,
-      async () => ++scans,
-      null,
-      () => Array(6_000).fill({ group: 'used' }),
-    );
+  const text = 'x'.repeat(KNOBS.cachedResultBytes / 5);
+  const scan = async (query: string) =>
+    (await cache.share(query, async () => ({ number: ++scans, groups: [{ text }] }), null)).number;
   for (const query of ['a', 'b', 'a', 'c']) await scan(query);
   now = 0;
   expect([await scan('a'), await scan('c'), await scan('b')]).toEqual([1, 3, 4]);
 });
 
+test("only a few tenants scan at once, and the operator's scan does not wait for them (Q10)", async () => {
+  const [cache, end] = [new QueryCache(() => 0), Promise.withResolvers<void>()];
+  const scan = vi.fn(() => end.promise);
+  const scans = namesOf('t', 20).map((tenant) => cache.share('all', scan, [`${tenant}/`]));
+  expect(await cache.share('all', async () => 1, null)).toBe(1);
+  await setImmediate();
+  expect(scan).toHaveBeenCalledTimes(4);
+  end.resolve();
+  await Promise.all(scans);
+  expect(scan).toHaveBeenCalledTimes(20);
+});
+
+test('a summary of dead letters finds a frequent reason among very many others', async () => {
+  const { queue } = await started();
+  await fill(queue, ['a', 'b'], 500);
+  const word = (index: number) => [...String(index)].map((digit) => 'ghijklmnop'[Number(digit)]).join('');
+  const nack = (await queue.lease({ max: 1_000 })).map(({ leaseId }, index) => ({
+    ...{ leaseId, dead: true },
+    reason: index % 5 === 0 ? 'frequent' : word(index),
+  }));
+  await queue.settle({ nack });
+  const { read, groups } = await queue.deadLetterSummary();
+  expect([read, groups.length]).toEqual([1_000, 100]);
+  expect(groups[0]).toMatchObject({ reason: 'frequent', count: 200, topicCount: 2 });
+});
+
 test('a result is dropped when its topics have grown and are evicted (Q10)', async () => {
-  setKnobs({ cachedEvictedBytes: 10_000 });
+  setKnobs({ cachedResultBytes: 10_000 });
   const { queue } = await started({ topicBytes: 100_000 });
   const clear = vi.spyOn(QueryCache.prototype, 'clear');
   await fill(queue, ['a'], 150);

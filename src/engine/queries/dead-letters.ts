@@ -24,6 +24,10 @@ const READ_OF_TOPIC = 1_000;
 const READ_OF_RECENT = 20;
 /** Skipping this many discarded or redriven dead letters costs one read of the budget `READ`. */
 const GONE_PER_READ = 20;
+/**
+ * The most groups in a summary. A scan keeps only a few times as many, because each takes up to 10 KB (Q10). So with
+ * more reasons than this, the counts of the rare ones may be too low.
+ */
 const GROUPS = 100;
 const TOPICS_OF_GROUP = 10;
 
@@ -36,17 +40,17 @@ export async function deadLetterSummary(
 ): Promise<DeadLetterSummary> {
   const { at, sums, first, lastFailed } = await rankingBelow(engine, prefix, only);
   const scan = async (): Promise<DeadLetterSummary> => {
-    const samples: Sample[] = [];
+    let merged: Sample = { read: 0, groups: [] };
     let unspent = READ;
     for (const topic of new Set([...first.dead, ...lastFailed])) {
       if (unspent <= 0 && !lastFailed.includes(topic)) continue;
       const letters = await lettersOf(engine, topic, unspent > 0 ? READ_OF_TOPIC : READ_OF_RECENT).catch(ignoreDamage);
       if (!letters) continue;
       const { gone, ...sample } = letters;
-      samples.push(sample);
+      merged = mergeSamples([merged, sample]);
       unspent -= sample.read + gone / GONE_PER_READ;
     }
-    return { at, dead: sums.counts.dead, isLowerBound: sums.isLowerBound, ...mergeSamples(samples) };
+    return { at, dead: sums.counts.dead, isLowerBound: sums.isLowerBound, ...merged };
   };
   return engine.queryCache.share(`letters of ${prefix}`, scan, only);
 }
@@ -79,6 +83,7 @@ async function lettersOf(
       last: known && known.last.at > last.at ? known.last : last,
     });
     read++;
+    if (groups.size > 2 * GROUPS) for (const rare of byCount(groups).slice(GROUPS)) groups.delete(rare.reason);
   };
   const readRange = async (from: number, until: number): Promise<void> => {
     for (let id = from; id < until;) {
@@ -119,9 +124,12 @@ function mergeSamples(samples: readonly Sample[]): Sample {
   }
   return {
     read: samples.reduce((sum, { read }) => sum + read, 0),
-    groups: [...groups.values()].sort((a, b) => b.count - a.count).slice(0, GROUPS),
+    groups: byCount(groups).slice(0, GROUPS),
   };
 }
+
+const byCount = (groups: ReadonlyMap<string, DeadLetterGroup>): readonly DeadLetterGroup[] =>
+  [...groups.values()].sort((a, b) => b.count - a.count);
 
 const joinGroups = (a: DeadLetterGroup, b: DeadLetterGroup): DeadLetterGroup => ({
   reason: a.reason,

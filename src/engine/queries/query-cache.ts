@@ -1,7 +1,8 @@
 import { LRUCache } from 'lru-cache';
 import { narrowPrefix } from '../../core/api-key.ts';
+import { FairSemaphore } from '../../core/fair-semaphore.ts';
 import { KNOBS } from '../../core/knobs.ts';
-import type { Topic } from '../state/topic.ts';
+import { Topic } from '../state/topic.ts';
 import { KeyedMutex } from '../util/keyed-mutex.ts';
 
 /**
@@ -13,6 +14,10 @@ const CACHE_FACTOR = 10;
 const SLOW_MS = 50;
 /** The maximum age of such a stale result. */
 const STALE_MS = 60_000;
+/** The most tenants whose scans run at once. A scan holds a few megabytes outside the other budgets (Q10). */
+const SCANNING_TENANTS = 4;
+/** The estimated memory of a value in a result, without its text. */
+const VALUE_BYTES = 32;
 
 interface Entry {
   /** The prefixes of the caller's API key, by which `clearBelow` selects entries. Null: all topics. */
@@ -21,8 +26,8 @@ interface Entry {
   last: { readonly found: unknown; readonly at: number; readonly tookMs: number } | null;
   /** The running scan. */
   next: Promise<unknown> | null;
-  /** The number of topics that the result holds. */
-  topics: number;
+  /** The estimated memory of the result, without its topics. */
+  bytes: number;
 }
 
 /**
@@ -30,17 +35,18 @@ interface Entry {
  * tenant run one after the other, so a tenant with many queries delays only its own answers.
  *
  * A result keeps its topics in the heap after their eviction, outside the memory budget. So the cache adds up the size
- * of those topics, and drops all results above `KNOBS.cachedEvictedBytes` (Q10).
+ * of those topics, and drops all results above `KNOBS.cachedResultBytes` (Q10).
  */
 export class QueryCache {
   readonly #monotonic: () => number;
   readonly #entries = new LRUCache<string, Entry>({
     max: KNOBS.cachedResults,
-    maxSize: KNOBS.cachedResultTopics,
-    sizeCalculation: ({ topics }) => 1 + topics,
+    maxSize: KNOBS.cachedResultBytes,
+    sizeCalculation: ({ bytes }) => 1 + bytes,
   });
   /** Runs each tenant's scans one at a time. */
   readonly #scans = new KeyedMutex();
+  readonly #scanningTenants = new FairSemaphore(SCANNING_TENANTS);
   /** The topics of all results since the last `clear`, including results that were replaced. */
   #topics = new WeakSet<Topic>();
   /** The estimated memory of the evicted ones among `#topics`. */
@@ -54,28 +60,23 @@ export class QueryCache {
    * Returns a query's cached result, or scans for it.
    * @param only the prefixes of the caller's API key. Null: all topics. `clearBelow` drops the result if its argument
    * overlaps these prefixes. The default, an empty list, marks a result that all callers share and `clearBelow` keeps
-   * @param topicsOf lists the `Topic` objects that a result holds
    */
-  async share<T>(
-    query: string,
-    scan: () => Promise<T>,
-    only: readonly string[] | null = [],
-    topicsOf: (found: T) => readonly Topic[] = () => [],
-  ): Promise<T> {
+  async share<T>(query: string, scan: () => Promise<T>, only: readonly string[] | null = []): Promise<T> {
     const tenant = JSON.stringify(only);
     const key = `${tenant}${query}`;
-    const entry = this.#entries.get(key) ?? { only, last: null, next: null, topics: 0 };
+    const entry = this.#entries.get(key) ?? { only, last: null, next: null, bytes: 0 };
     this.#entries.set(key, entry);
     const { last } = entry;
     const age = last === null ? Number.POSITIVE_INFINITY : this.#monotonic() - last.at;
     if (last !== null && age < CACHE_FACTOR * last.tookMs) return last.found as T;
     entry.next ??= this.#scan(entry, tenant, async () => {
-      const found = await scan();
-      if (this.#entries.peek(key) !== entry) return found;
+      const found = await (only?.length ? this.#scanningTenants.run(only[0]!, scan) : scan());
+      // Does not measure the results that all callers share. They are few, and hold no topics.
+      if (this.#entries.peek(key) !== entry || only?.length === 0) return found;
       // Adds the entry again, because `LRUCache` computes an entry's size only when it is added.
       this.#entries.delete(key);
-      const topics = topicsOf(found);
-      entry.topics = topics.length;
+      const topics = new Set<Topic>();
+      entry.bytes = bytesOf(found, topics);
       this.#entries.set(key, entry);
       for (const topic of topics) this.#topics.add(topic);
       for (const topic of topics) if (topic.group === null) this.onEvicted(topic);
@@ -94,7 +95,7 @@ export class QueryCache {
   onEvicted(topic: Topic): void {
     if (!this.#topics.has(topic)) return;
     this.#evictedBytes += topic.estimatedBytes + topic.prefix.chainBytes;
-    if (this.#evictedBytes > KNOBS.cachedEvictedBytes) this.clear();
+    if (this.#evictedBytes > KNOBS.cachedResultBytes) this.clear();
   }
 
   /** Drops all results. */
@@ -117,4 +118,13 @@ export class QueryCache {
       }
     });
   }
+}
+
+/** Estimates the memory of a result, which consists of plain data and topics. Adds the topics to `topics` instead. */
+function bytesOf(value: unknown, topics: Set<Topic>): number {
+  if (typeof value === 'string') return VALUE_BYTES + 2 * value.length;
+  if (value instanceof Topic) topics.add(value);
+  else if (typeof value === 'object' && value !== null)
+    return Object.values(value).reduce((sum: number, part) => sum + bytesOf(part, topics), VALUE_BYTES);
+  return VALUE_BYTES;
 }

@@ -33,11 +33,7 @@ export interface Ranking {
 
 /** Returns the cached ranking of a prefix. @param only the prefixes of the caller's API key. Null: all topics */
 export const rankingBelow = (engine: Engine, prefix: string, only: readonly string[] | null): Promise<Ranking> =>
-  engine.queryCache.share(`topics of ${prefix}`, () => rankAll(engine, prefix, only), only, topicsOf);
-
-const topicsOf = ({ first, lastFailed }: Ranking): readonly Topic[] => [
-  ...new Set([...Object.values(first).flat(), ...lastFailed]),
-];
+  engine.queryCache.share(`topics of ${prefix}`, () => rankAll(engine, prefix, only), only);
 
 async function rankAll(engine: Engine, prefix: string, only: readonly string[] | null): Promise<Ranking> {
   const { topicScan, env, scheduler } = engine;

@@ -31,15 +31,12 @@ const MAX_UNCACHED_TOPICS = 1_000;
  */
 const DEAD_WEIGHT = 1_000;
 
-const cachedScan = <T extends { readonly topics: readonly Topic[] }>(
+const cachedScan = <T>(
   { state, queryCache }: Engine,
   query: readonly unknown[],
   only: KeyPrefixes,
   scan: () => Promise<T>,
-) =>
-  state.prefixes.sums.topics <= MAX_UNCACHED_TOPICS
-    ? scan()
-    : queryCache.share(JSON.stringify(query), scan, only, ({ topics }) => topics);
+) => (state.prefixes.sums.topics <= MAX_UNCACHED_TOPICS ? scan() : queryCache.share(JSON.stringify(query), scan, only));
 
 /**
  * Ranks a topic by its number of tasks in a state. For settled states, that number is an upper bound.

@@ -62,7 +62,7 @@ const SMALL: Readonly<Record<keyof Knobs, readonly number[]>> = {
   leasesPerStep: [1, 3],
   exactTopics: [0, 2],
   cachedResults: [1, 2],
-  cachedResultTopics: [3, 10],
+  cachedResultBytes: [1_000, 10_000],
   segmentSize: [4, 8, 16, 48],
   timerPeriodMs: [60_000, 600_000],
   deletionsPerMarker: [1, 2],
@@ -138,7 +138,6 @@ const SMALL: Readonly<Record<keyof Knobs, readonly number[]>> = {
   backlogPartitions: [3, 20],
   pacedRows: [40, 100],
   shedBacklog: [0, 1],
-  cachedEvictedBytes: [3_000],
 };
 
 /** Each knob with its first value in `SMALL`, which is usually the smallest. */
