@@ -31,7 +31,7 @@ const OTHER_METHODS = {
   ready: { waits: 'waitMs', signalAt: 0 },
   prefix: {},
   applyPrefix: { writes: true },
-  forgetBelow: { writes: true },
+  freeMessageIds: { writes: true },
   rescue: { writes: true, bulk: true as const },
   ...KEY_STORE_METHODS,
 };

@@ -55,7 +55,7 @@ export function prefixCalls(self: Membership, router: Router): PrefixCalls {
         await router.eachShard('purge', (): ArgsOf<'purge'> => [prefix, { ...options, forget: false }], 'parallel');
         if (!options.forget) return;
         stopIfAborted(options.signal);
-        await router.of(null, 'forgetBelow', [prefix, options.idempotencyKey ?? null]);
+        await router.of(null, 'freeMessageIds', [prefix, options.idempotencyKey ?? null]);
         await broadcast(prefix);
       } catch (error) {
         failAfterChange(error);

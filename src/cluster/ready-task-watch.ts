@@ -87,7 +87,8 @@ export class Watch {
     }
     const priorities = tier === null ? [] : this.#tiersAbove(tier);
     if (priorities.length === 0 || this.#closing.signal.aborted) return;
-    // `isInUse: false` stops `#above` from renewing its long poll. Only a later `noteBacklog` renews it.
+    // The watch on the higher tiers must not renew its long poll after a time-out, hence `isInUse: false`. The next
+    // `noteBacklog` polls again.
     this.#above ??= new Watch(
       this.#env,
       { filter: { ...this.#selection.filter, priorities }, isInUse: false },

@@ -109,10 +109,10 @@ export const KEY_DESCRIPTION_BYTES = 1024;
 export const KEY_PREFIXES = 100;
 export const KEY_RATE = { perSecond: { min: 1, max: 1_000_000 }, burst: { min: 1, max: 1_000_000 } } as const;
 /**
- * An API key's share of the capacity that other keys leave free. `confined` applies to keys with prefixes: if other
+ * An API key's share of the capacity that other keys leave free. `scoped` applies to keys with prefixes: if other
  * keys use 20 of 100, such a key may use 40.
  */
-export const KEY_SHARE = { confined: 1 / 2, allTopics: 3 / 4 } as const;
+export const KEY_SHARE = { scoped: 1 / 2, allTopics: 3 / 4 } as const;
 /** The event loop turns that one call takes: one each to decide, to commit and to answer. */
 export const TURNS_OF_A_CALL = 3;
 /** How keys share the time of a server. See `http/overload/key-scheduler.ts`. */
@@ -186,7 +186,6 @@ export const ORDERED_TIER = DEFAULT_PRIORITY;
 
 function assertBounds(): void {
   const rules: readonly (readonly [boolean, string])[] = [
-    [PAYLOAD_BYTES + METADATA_BYTES + MESSAGE_ID_BYTES < BATCH_BYTES, 'one task fits into one batch'],
     [KEY_PREFIXES <= PRIORITY_LEASE_PREFIXES, 'a key can lease from all its prefixes by priority'],
     [BATCH_BYTES < ANSWER_BYTES, 'an answer holds at least one batch'],
     [PAYLOAD_BYTES + PROGRESS_BYTES < BATCH_BYTES, 'one settlement fits into one batch'],

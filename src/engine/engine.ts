@@ -419,7 +419,7 @@ export class Engine {
     );
   }
 
-  /** Runs `decide` on all items, one batch per `shrinkingStep`. */
+  /** Runs `decide` on all items, one batch per step. If a decision is too large, all further batches get smaller. */
   async inShrinkingSteps<I>(
     topic: string,
     items: readonly I[],

@@ -35,7 +35,7 @@ import { enqueueMany } from './commands/enqueue-many.ts';
 import { decodeGrants, releaseGrants } from './commands/grants.ts';
 import { leaseOrWait, untilReady } from './commands/long-poll.ts';
 import { applyPrefix, refreshPrefixes, withAllPrefixes } from './commands/prefix-settings.ts';
-import { forgetBelow } from './commands/purge.ts';
+import { freeMessageIds } from './commands/purge.ts';
 import { settle } from './commands/settle.ts';
 import { Engine, type EngineOptions } from './engine.ts';
 import { rethrowWithTopic } from './loading/damaged-topics.ts';
@@ -164,8 +164,8 @@ export class EngineQueue extends QueueBase implements Queue {
   }
 
   /** Frees the message ids below a prefix, after all owners have purged it. Only the owner of shard 0 can do that. */
-  async forgetBelow(prefix: string, purgeKey: string | null): Promise<void> {
-    await this.#run(() => forgetBelow(this.#engine, prefix, purgeKey));
+  async freeMessageIds(prefix: string, purgeKey: string | null): Promise<void> {
+    await this.#run(() => freeMessageIds(this.#engine, prefix, purgeKey));
   }
 
   /**

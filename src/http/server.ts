@@ -51,7 +51,7 @@ export interface ServerOptions extends HostRules {
   readonly maxBodyBytes?: number;
   /** The limits on concurrent work: memory, tasks and connections. The defaults are in `overload/sizing.ts`. */
   readonly budgets?: Partial<BudgetLimits>;
-  /** Returns the number of leased tasks, faster than `queue.status()`. See the constructor of `Budgets`. */
+  /** Counts the leased tasks, at most `mostPerKey` for each API key. Each enqueue and lease calls it. */
   readonly leasedCount?: (mostPerKey: number) => number;
   readonly timeouts?: Timeouts;
   /** See `Environment.msSinceStall`. Default: the process never stalls. */

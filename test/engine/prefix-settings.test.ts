@@ -159,7 +159,7 @@ test('Q6: a task that survives the purge of its prefix keeps its message id, als
   const task = { payload: 1, messageId: 'm' };
   const { id } = await queue.enqueue('p/t', task);
   // The last step of a purge, which has passed this topic before the enqueue.
-  await queue.forgetBelow('p/*', null);
+  await queue.freeMessageIds('p/*', null);
   expect(await queue.taskByMessageId('p/t', 'm')).toMatchObject({ id });
   await ackAll(queue, await queue.lease());
   expect(await queue.enqueue('p/t', task)).toMatchObject({ deduplicated: true, settled: true });

@@ -8,7 +8,7 @@ import { cancel } from '../../src/engine/commands/cancel.ts';
 import { configure } from '../../src/engine/commands/configure.ts';
 import { enqueue } from '../../src/engine/commands/enqueue.ts';
 import { lease } from '../../src/engine/commands/lease.ts';
-import { finishPurge, forgetBelow, purge } from '../../src/engine/commands/purge.ts';
+import { finishPurge, freeMessageIds, purge } from '../../src/engine/commands/purge.ts';
 import { redrive } from '../../src/engine/commands/redrive.ts';
 import { reschedule } from '../../src/engine/commands/reschedule-task.ts';
 import { settle } from '../../src/engine/commands/settle.ts';
@@ -168,7 +168,7 @@ test.each([
   await settle(engine, { ack: await take() });
   await purge(engine, TOPIC, true, 'key');
   await finishPurge(engine, TOPIC);
-  await forgetBelow(engine, 'p/*', 'key');
+  await freeMessageIds(engine, 'p/*', 'key');
   await pass(400_000);
   await trimLogs(engine, TOPIC);
 

@@ -80,7 +80,7 @@ export async function purgeTopics(
   // would stay taken.
   if (!forget) return;
   stopIfAborted(signal);
-  await forgetBelow(engine, name, key).catch((error: unknown) => {
+  await freeMessageIds(engine, name, key).catch((error: unknown) => {
     throw hasBegun ? partlyDone(error) : error;
   });
 }
@@ -103,7 +103,7 @@ export async function purge(engine: Engine, name: string, forget: boolean, purge
 }
 
 /** Frees the message ids of all topics below a prefix, unless the purge with this idempotency key has done so. */
-export const forgetBelow = (engine: Engine, prefix: string, purgeKey: string | null): Promise<void> =>
+export const freeMessageIds = (engine: Engine, prefix: string, purgeKey: string | null): Promise<void> =>
   withAllPrefixes(engine, () => {
     if (hasForgotten(engine, prefix, purgeKey)) return;
     changePrefix(engine, prefix, { generation: engine.state.prefixes.generationOf(prefix) + 1, purgeKey }, true);

@@ -58,8 +58,8 @@ export class EventWaits {
         const value = await read();
         if (isDone(value)) return value;
         await promise;
-        // Waits for a turn before `finally` unsubscribes. That is slow for 1,000 events, so many woken calls must not
-        // do it at once.
+        // Yields to the step scheduler before `finally` unsubscribes. Unsubscribing from 1,000 events is slow, so calls
+        // that wake together must not all do it at once.
         await this.#turn(topic);
       } finally {
         for (const event of events) deleteFrom(this.#waiting, event, waiter);

@@ -121,8 +121,8 @@ export class Scheduler {
       env.timer(KNOBS.peerOfferMs, () => {
         // Undefined if the topic was evicted meanwhile. `Feeder.onEvicted` has then woken the waiting calls.
         const topic = topics.get(name);
-        // Offers the topic twice, to wake two more waiting servers. Each of them triggers `toldPeer` again, so the
-        // number of woken servers doubles every `KNOBS.peerOfferMs`.
+        // The peer may not lease all tasks, so this wakes up to two more waiting calls. Each woken peer repeats this,
+        // so the number of notified peers doubles every `KNOBS.peerOfferMs`.
         if (topic !== undefined) [topic, topic].forEach(offerAgain);
       });
     };

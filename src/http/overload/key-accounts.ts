@@ -99,13 +99,13 @@ export class Accounts {
   readonly #byKey = new Map<string, Account>();
 
   constructor(requiresKeys: boolean) {
-    this.anonymous = new Account(null, requiresKeys ? KEY_SHARE.confined : 1, this.#all);
+    this.anonymous = new Account(null, requiresKeys ? KEY_SHARE.scoped : 1, this.#all);
   }
 
   of(key: ApiKey): Account {
     let account = this.#byKey.get(key.id);
     if (account === undefined) {
-      account = new Account(key, key.prefixes === null ? KEY_SHARE.allTopics : KEY_SHARE.confined, this.#all);
+      account = new Account(key, key.prefixes === null ? KEY_SHARE.allTopics : KEY_SHARE.scoped, this.#all);
       this.#byKey.set(key.id, account);
     }
     return account;

@@ -9,7 +9,7 @@
  *
  * On a full disk, the first checkpoint can fail. The snapshot then reads the newer pages from the WAL.
  *
- * The descriptor of the file stays open as long as the connection. `openHere` in open-file.ts explains why.
+ * The descriptor of the file stays open as long as the connection. `isOpenHere` in open-file.ts explains why.
  */
 import { closeSync, openSync, read as readCallback, readSync } from 'node:fs';
 import { promisify } from 'node:util';

@@ -33,8 +33,8 @@ import { isDiskFull, Space, type Writes } from './space.ts';
 import { type RowChange, TableRows } from './table-rows.ts';
 
 /**
- * If a journal replay takes over `ms` and then fails to commit, the store refuses writes for `pauseFactor` times its
- * duration, and then until the disk has room. Each failed commit forces a new replay, which can block for a second.
+ * The back-off after a journal replay has failed to commit. Each retry replays again, and can block for a second. So if
+ * the replay took over `ms`, the store refuses writes for `pauseFactor` times that long, and while the disk is full.
  */
 const SLOW_REPLAY = { ms: 50, pauseFactor: 20 };
 
