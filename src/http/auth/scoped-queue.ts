@@ -180,17 +180,14 @@ export class ScopedQueue extends QueueBase implements TopicQueue {
 
   /** Intersects the topics of a lease request with the key's prefixes. */
   #narrow(topics: readonly string[] = ['*']): readonly string[] {
-    const names = new Set<string>();
-    const prefixes: string[] = [];
+    const [names, narrowed] = [new Set<string>(), new Set<string>()];
     for (const [index, selector] of topics.entries()) {
       const { text, prefix } = checkSelector(selector, `/topics/${index}`);
-      if (prefix) prefixes.push(...narrowPrefix(this.#prefixes, text));
+      if (prefix) for (const one of narrowPrefix(this.#prefixes, text)) narrowed.add(one);
       else if (mayUse(this.#prefixes, text)) names.add(text);
     }
-    const inside = [
-      ...[...names].filter((name) => !mayUse(prefixes, name)),
-      ...[...new Set(prefixes)].map((prefix) => `${prefix}*`),
-    ];
+    const prefixes = [...narrowed];
+    const inside = [...[...names].filter((name) => !mayUse(prefixes, name)), ...prefixes.map((prefix) => `${prefix}*`)];
     return inside.length === 0 ? [NOWHERE] : inside;
   }
 
