@@ -72,8 +72,15 @@ export interface OpenOptions {
 
 /** Bursts of new topics or large leases have killed servers with a heap of 96 MiB, but none with this one. */
 const LEAST_HEAP_BYTES = 256 * 1024 * 1024;
-const SMALL_HEAP =
-  'found too small a heap for a queue; it may run out of memory under load. Set NODE_OPTIONS=--max-old-space-size=256 or more';
+/** The heap must be this multiple of the payload limit, because an answer holds several copies of payload and result. */
+const HEAP_PER_PAYLOAD_BYTE = 64;
+
+function warnOfSmallHeap(log: QueueLogger, heapBytes: number, maxPayloadBytes: number | null): void {
+  const leastBytes = Math.max(LEAST_HEAP_BYTES, HEAP_PER_PAYLOAD_BYTE * (maxPayloadBytes ?? 0));
+  if (heapBytes >= leastBytes) return;
+  const advice = `Set NODE_OPTIONS=--max-old-space-size=${Math.ceil(leastBytes / 2 ** 20)} or more`;
+  log.warn({ heapBytes }, `found too small a heap for a queue; it may run out of memory under load. ${advice}`);
+}
 
 const OPEN_FIELDS: ReadonlySet<string> = new Set<keyof OpenOptions>([
   'store',
@@ -159,7 +166,7 @@ export async function openLocalQueue(options: OpenOptions): Promise<EngineQueue 
   const [least, most] = [MAX_PAYLOAD_BYTES.min, MAX_PAYLOAD_BYTES.max];
   const maxPayloadBytes = optionalInteger(options.maxPayloadBytes, 'maxPayloadBytes', least, most);
   const heapBytes = heapSize();
-  if (heapBytes < LEAST_HEAP_BYTES) log.warn({ heapBytes }, SMALL_HEAP);
+  warnOfSmallHeap(log, heapBytes, maxPayloadBytes);
   const memory = memoryLimitsOf(heapBytes);
   const context = {
     ...environment,

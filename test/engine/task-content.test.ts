@@ -204,3 +204,20 @@ test.each(['nack', 'release'] as const)(
     expect(await report('xyz')).toMatchObject([{ ok: true }]);
   },
 );
+
+test('concurrent lists load one huge payload at a time (Q10)', async () => {
+  const { server, queue } = await started({ maxPayloadBytes: 8 * MIB, cacheBytes: 0 });
+  const topics = ['a', 'b', 'c'];
+  for (const topic of topics) await queue.enqueue(topic, { payload: 'x'.repeat(5 * MIB) });
+  let [reading, most] = [0, 0];
+  const read = server.store.read.bind(server.store);
+  server.store.read = async (table, keys) => {
+    if (table !== 'content') return read(table, keys);
+    most = Math.max(most, ++reading);
+    await setImmediate();
+    reading--;
+    return read(table, keys);
+  };
+  const pages = await Promise.all(topics.map((topic) => queue.tasks(topic)));
+  expect([pages.map(({ tasks }) => tasks.length), most]).toEqual([[1, 1, 1], 1]);
+});

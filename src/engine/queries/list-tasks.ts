@@ -23,7 +23,7 @@ import { includesText } from '../../core/text-search.ts';
 import { contentBytes, DELAYED_TIER, isContentRef, type TaskRow } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
 import { forAll } from '../state/cache-miss.ts';
-import { withReserved } from '../state/read-budget.ts';
+import { withDecoding, withReserved } from '../state/read-budget.ts';
 import { rowsWithinBytes } from '../state/steps.ts';
 import { decodedBytes } from '../state/task-content.ts';
 import type { AnyTask } from '../state/task-id.ts';
@@ -36,6 +36,8 @@ import { existingTopic } from './topic-info.ts';
 
 /** The number of characters before the match, in a preview from the middle of a payload. */
 const LEAD_CHARACTERS = 30;
+/** Text can take two bytes for each byte of UTF-8, and a page parses or lower-cases a copy of it. */
+const MEMORY_PER_LARGE_BYTE = 4;
 
 /** The order of the list: the highest tier first, then the dead letters, then the delayed tasks. */
 const rankOf = (tier: number): number => (tier < TIERS ? TIERS - 1 - tier : tier);
@@ -148,12 +150,7 @@ async function fill(engine: Engine, page: Page, reader: Reader, from: string): P
     const count = isFiltered ? engine.steps.rows : Math.min(engine.steps.rows, Math.max(page.limit + 1, page.readRows));
     const read = await reader.read(at, count);
     const rows = firstBytes(page, read.rows, engine.env.now());
-    const current = await withLargeValues(engine, page, rows);
-    const last = await engine.topicScan.examine(
-      page.topic.name,
-      current,
-      (task) => task !== null && add(page, task, engine.env.now()),
-    );
+    const last = await addAll(engine, page, rows);
     if (last >= 0) {
       page.readRows += rows.length;
       return reader.after(rows[last]!);
@@ -191,6 +188,20 @@ function firstBytes(page: Page, rows: readonly AnyTask[], now: number): readonly
     if (largeBytes >= ANSWER_BYTES) return rows.slice(0, index + 1);
   }
   return rows;
+}
+
+/**
+ * Adds the matching tasks to the page. Their large values need memory of their own, because a single one may be far
+ * larger than the page's reservation (Q10).
+ * @returns the index of the row that has filled the page, or -1
+ */
+function addAll(engine: Engine, page: Page, rows: readonly AnyTask[]): Promise<number> {
+  const [{ env, topicScan }, { name }] = [engine, page.topic];
+  const largeBytes = rows.reduce((sum, row) => sum + (needsLarge(page, row, env.now()) ? sizeOf(row) : 0), 0);
+  return withDecoding(engine, name, MEMORY_PER_LARGE_BYTE * largeBytes, async () => {
+    const current = await withLargeValues(engine, page, rows);
+    return topicScan.examine(name, current, (task) => task !== null && add(page, task, env.now()));
+  });
 }
 
 /**

@@ -10,6 +10,10 @@ import { KeyedMutex } from '../util/keyed-mutex.ts';
 export class ReadBudget {
   /** The pool for the tasks that schedules are enqueuing. */
   readonly firings = new FairSemaphore(KNOBS.decodingBytes);
+  /** The pool for the tasks that a search collects from the pages of many topics. */
+  readonly searches = new FairSemaphore(KNOBS.readPoolBytes);
+  /** The pool for the pages that list queries build up over several reads. */
+  readonly pages = new FairSemaphore(KNOBS.readPoolBytes);
   /**
    * The pool for payloads and results that calls decode. Without it, a thousand calls that wait for the same result
    * would hold a thousand copies at once. Reserve it through `withDecoding`.
@@ -20,10 +24,6 @@ export class ReadBudget {
    * never wait for calls that read content from the store.
    */
   readonly leasing = new FairSemaphore(KNOBS.decodingBytes);
-  /** The pool for the tasks that a search collects from the pages of many topics. */
-  readonly searches = new FairSemaphore(KNOBS.readPoolBytes);
-  /** The pool for the pages that list queries build up over several reads. */
-  readonly pages = new FairSemaphore(KNOBS.readPoolBytes);
   /** The pool for the rows that decisions, services and lists read, and for the topics that decisions load. */
   readonly rows = new FairSemaphore(KNOBS.readPoolBytes);
   /** The pool for the ids of open tasks, while a topic with many of them loads (`loading/slow-loads.ts`). */
