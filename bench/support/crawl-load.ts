@@ -38,7 +38,8 @@ export async function runCrawl({
   progress,
 }: Crawl): Promise<readonly RoundTimes[]> {
   const rounds: RoundTimes[] = [];
-  // These two tasks are due before and after all cancelled tasks. So a listing of both must scan the deleted rows.
+  // The rounds cancel delayed tasks that are due in one to two days. One of these two tasks is due earlier, and the
+  // other later. So a listing must scan all the deleted rows between them.
   await queues[0]!.enqueue(
     'recrawl',
     [DAY_MS, 3 * DAY_MS].map((delayMs) => ({ payload: PAYLOAD, delayMs })),

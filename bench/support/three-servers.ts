@@ -70,7 +70,7 @@ export interface Recovery {
   readonly enqueuedP99: number;
   /** The seconds until a task was leased from each probed topic. */
   readonly leased: number;
-  /** The seconds until `tenant/*` counts exactly its tasks again. */
+  /** The seconds until the task count of `tenant/*` is correct again. */
   readonly counted: number;
   readonly failedCalls: number;
 }

@@ -258,8 +258,8 @@ export class Delivery implements Task, LeaseListener {
   }
 
   /**
-   * Releases a new task that a blocked event loop may have delayed by `ms`. Also reports an error, because the delay
-   * may have cost the task an attempt. It reports nothing if the task has a time-out longer than `ms`.
+   * Releases a task whose lease answer may have waited unread for `ms`, because the event loop was blocked. Unless the
+   * task's time-out is longer than `ms`, it also reports an error: the delay may have cost the task an attempt.
    */
   giveBackUnread(ms: number): void {
     void this.giveBack();

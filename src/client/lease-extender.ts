@@ -75,7 +75,10 @@ export class LeaseExtender {
     if (this.#kept.delete(lease) && this.#kept.size === 0) this.#arm(NEVER);
   }
 
-  /** Restarts all covers if the event loop was just blocked. So the limit `COVERED_LEASES` applies to each block. */
+  /**
+   * If the event loop was just blocked, restarts the period in which the standby extends each lease. So each new block
+   * gets the full `COVERED_LEASES` lease times.
+   */
   renewAfterBlock(now: number): void {
     if (now < Math.max(this.#firesAt, this.#renewedAt) + LATE_MS) return;
     this.#renewedAt = now;

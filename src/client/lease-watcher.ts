@@ -80,8 +80,9 @@ export class LeaseWatcher {
       this.#endWatch();
       const watch = {
         leases: new Map(leases.map((lease) => [lease.leaseId, lease])),
-        // Only a remote queue needs short polls, because aborting an in-process call loses no answer. On a `TestQueue`,
-        // a short poll would last until the test advances the clock.
+        // Aborting a remote poll can lose its answer, so a poll with new leases is short and runs to its end. An
+        // in-process poll is safe to abort, and stays long. On a `TestQueue`, a short poll would not end until the test
+        // advances the clock.
         isShort: this.#backend instanceof HttpQueue && leases.some((lease) => !this.#known.has(lease)),
         controller: new AbortController(),
       };

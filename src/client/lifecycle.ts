@@ -55,7 +55,7 @@ export interface Parent {
  *       └──────────────────────────┴──────────────────────┴──────────close()───────────▶ closed
  */
 export abstract class Drainable implements TwoPhase {
-  /** @internal The view that a drain has of this object. */
+  /** @internal The interface through which a drain counts, winds down and interrupts this object's work. */
   readonly part: DrainPart;
   readonly #parent: Parent;
   readonly #closing = new AbortController();

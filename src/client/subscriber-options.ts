@@ -23,10 +23,11 @@ export interface PlainSubscriberOptions extends Pick<LeaseRequest, 'maxPerTopic'
    */
   readonly maxRunMs?: number;
   /**
-   * The most tasks to lease before a handler is free. Default: as many as the handlers of `run` finish in 100 ms.
+   * The most tasks to lease before a handler is free. Default: as many as the handlers of `run` finish in 100 ms. Even
+   * if you set a higher number, the worker prefetches only the tasks that it can start within a second.
    *
-   * If you set it, the worker prefetches only the tasks that it can start within a second. Once a task has waited for
-   * three seconds (half a second without this option), all prefetched tasks go back behind their topic's other tasks.
+   * If a prefetched task waits too long, the worker releases all prefetched tasks. They go behind their topic's other
+   * tasks. The longest wait is three seconds if you set this option, and half a second otherwise.
    *
    * The queue never prefetches a task that is on its last attempt, has lost its worker twice, or is in a topic with
    * limits, such as `maxInFlight`. Nor does it prefetch a task if the task or its topic has a `maxRunMs`.

@@ -20,8 +20,8 @@ const admitted = new Map<Delivery, number>();
 const snoozes = new Set<Promise<void>>();
 
 /**
- * Whether this process runs a suspect that may still have a head start. It also prunes `admitted`: it removes suspects
- * that have ended, or were admitted at least `LAST_HEAD_START_MS` ago.
+ * Whether this process runs a suspect (a task whose earlier worker died) that may still make other suspects wait. It
+ * first removes the suspects from `admitted` that have ended, or are past the longest head start.
  */
 export function runsSuspect(): boolean {
   for (const [suspect, at] of admitted)

@@ -131,8 +131,9 @@ export class LeaseFanOut {
     try {
       return await this.#running.track(this.#lease(request, selection, isStopped));
     } finally {
-      // With several owners, keeps the watches (long polls at peers) open, so the next call skips peers without tasks.
-      // With one owner, closes the watch. Otherwise a new task could wake the unused watch instead of a waiting worker.
+      // A watch is a long poll that tells whether a peer has ready tasks. With several owners, the watches stay open,
+      // so the next call can skip peers without tasks. With one owner, the watch closes, because a new task could wake
+      // the idle watch instead of a waiting worker.
       const hasManyOwners = !isStopped() && selection.isWatched && countOf(this.#sourcesOf(request)) > 1;
       this.#selections.leave(selection, hasManyOwners);
     }
@@ -246,9 +247,9 @@ export class LeaseFanOut {
         if (await this.#takeFrom(round, source, fromTier)) return;
         if (round.tasks.length > before) leasedFrom.add(source);
       }
-      // Stops if the servers gave fewer tasks than they counted, so that lower tiers do not overtake the tasks that
-      // remain in this tier. A server may withhold a task that is too large or must not be prefetched.
-      // A call that has no task yet goes on, unless it only prefetches.
+      // A server may give fewer tasks than it counted: it withholds a task that is too large or must not be prefetched.
+      // The call then stops, so that lower tiers do not overtake the withheld tasks.
+      // Exception: the call goes on if it has no task yet and is not a pure prefetch.
       if (round.tasks.length < expected && (round.tasks.length > 0 || isPrefetchOnly(request))) return;
       // A server stops counting at `max` tasks. If one stopped in this tier, its lower tiers are unknown, and going on
       // could break the priority order. So the call returns its tasks. If it has none, it counts the lower tiers anew.

@@ -44,8 +44,8 @@ export function plan(
     return { take: formerOwners.map((former) => mine.filter(({ owner }) => owner === former)), give: new Map() };
   }
   const give = new Map<string, number[]>();
-  // The loop gives shards away from the end of this list, so shard 0 goes last. Its move also interrupts schedules, API
-  // keys and the settings of prefixes.
+  // The loop gives shards away from the end of this list, so shard 0 goes last. Moving shard 0 costs the most, because
+  // it also holds the schedules, the API keys and the settings of prefixes.
   const own = shards.filter(({ owner }) => owner === self);
   // Simulates the moves of all servers, but records only those of this one. If each server planned alone, each would
   // give a new server half of its shards. The drawback: while one server cannot make its moves, no other makes up for

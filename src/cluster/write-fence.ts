@@ -63,8 +63,9 @@ export class WriteFence {
   }
 
   /**
-   * Builds an RPC's fencing data. A ping carries the lowest accepted epoch of every API key, and any other call only
-   * that of its own key.
+   * Builds an RPC's fencing data: this server's epoch (its fencing token), and floors (the lowest epochs that the peer
+   * may accept). A ping carries the floors of all API keys. Any other call carries the floor of its own key. Both also
+   * carry `#commonFloor`.
    */
   stamp(key: string, isPing: boolean): Stamp {
     const floors: Floor[] = isPing ? [...this.#floors] : [[key, this.#floors.peek(key) ?? 0]];

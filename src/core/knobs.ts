@@ -284,7 +284,10 @@ export const KNOBS = {
   scanSliceTopics: 50,
   /** The maximum number of results in the query cache. */
   cachedResults: 64,
-  /** The maximum memory of all cached results. The evicted topics that they hold may take as much again (Q10). */
+  /**
+   * The maximum memory of all cached query results. A result also keeps its topics in the heap after their eviction.
+   * The same limit applies separately to those topics (Q10).
+   */
   cachedResultBytes: 12 * MIB,
 
   // ── The Cassandra store

@@ -108,7 +108,7 @@ describe.each(Object.keys(EVENTS))('a server %s', (event) => {
       const ready = await readyServers(servers);
       expect(ready).toHaveLength(servers.wanted - (isFormer ? 0 : 1));
       expect(await failingShards(ready[0]!)).toEqual(isFormer ? [] : newest.shards);
-      // Counts that lack a shard would be wrong, so the call must fail.
+      // Some shards are unavailable, so the totals of `*` would be too low. The call must fail instead.
       if (!isFormer) await expect(ready[0]!.queue.topic('*')).rejects.toMatchObject({ code: 'not-owner' });
       data.hasQuorum = () => true;
       await servers.untilHealthy();

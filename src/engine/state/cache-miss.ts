@@ -82,8 +82,8 @@ export function forAll<I, R>(items: readonly I[], decide: (item: I, index: numbe
       return decide(item, index);
     } catch (error) {
       if (error instanceof CacheMiss) requests.push(...error.requests);
-      // Ignores errors after the first cache miss, because the item that missed may have left half-done changes that
-      // cause them. A real error is thrown again when the decision reruns.
+      // Ignores errors after the first cache miss. The item that missed may have left half-done changes, which can make
+      // later items fail. A real error is thrown again when the decision reruns.
       else if (requests.length === 0) throw error;
       return undefined as never;
     }

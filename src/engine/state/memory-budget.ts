@@ -36,7 +36,10 @@ const KEY_PREFIX_SETTINGS = { bytes: 1_500_000, share: 1 / 32 };
  * beyond `skippable`, calls wait before they load topics, even if commits succeed (`loading/backpressure.ts`).
  */
 const OVERFULL_SHARE = { skippable: 1.25, needed: 1.5 };
-/** Due topics trigger backpressure only above this share of the budget. Their prefixes can take six times more. */
+/**
+ * Topics with due work trigger backpressure only if they take at least this share of the budget. The share is small
+ * because it omits their prefixes, which can take six times as much memory as the topics.
+ */
 const DUE_SHARE = 1 / 16;
 /** The memory of a schedule's timer and name. */
 const SCHEDULE_BYTES = 400;

@@ -48,8 +48,8 @@ export class ReadPins {
   }
 
   /**
-   * Finds a pin that covers a row. It prefers the newest, which is likely to end last.
-   * @param upTo the highest sequence number that counts
+   * Finds the pin of a running read that covers a row. It prefers the newest read, which is likely to end last.
+   * @param upTo the sequence number of the last read that may have missed the row's write. Later reads are ignored
    */
   find(table: Table, key: object, upTo: number): Pin | undefined {
     const newestIn = (scope: string) => this.#byScope.get(scope)?.findLast(({ index }) => index <= upTo);

@@ -2,9 +2,9 @@
  * The table writer sends the writes of journal records to the tables, without conditions. Each write carries the time
  * of its commit, so repeating or reordering writes does no harm.
  *
- * Cassandra fails a read that meets 100,000 tombstones, and a read's limit counts only live rows. So a deleted row
- * leaves a placeholder: a live row with version 0. Placeholders count towards the limit, which therefore bounds the
- * tombstones of a read too. A placeholder expires when Cassandra may purge its tombstone. See
+ * Cassandra fails a read that meets 100,000 tombstones. A read's `LIMIT` does not prevent that, because it counts only
+ * live rows. So each deletion also writes a *placeholder*: a live row with version 0. With a live row beside each
+ * tombstone, `LIMIT` bounds the tombstones too. A placeholder expires when Cassandra may purge its tombstone. See
  * docs/adr/0006-tombstones-and-pointers.md.
  */
 

@@ -32,7 +32,10 @@ const IDLE_COMMITS = 100;
 export interface Writes {
   /** The number of committed transactions. */
   readonly commits: number;
-  /** Runs `work` once a turn of the event loop has had no commit, or after a few busy turns. */
+  /**
+   * Waits until one turn of the event loop passes without a commit, and then runs `work`. Under constant load, it stops
+   * waiting after a few turns.
+   */
   whenIdle(work: () => void): Promise<void>;
 }
 

@@ -79,8 +79,8 @@ const OPTIONS: Readonly<Record<string, Options>> = {
 const EXTRA_OPTIONS: Readonly<Record<string, string>> = {
   // Most lookups of a message id find nothing, so the table needs a better Bloom filter than the default of 0.1.
   message: 'bloom_filter_fp_chance = 0.01',
-  // Flushes every five minutes, because reads still scan merged placeholders (`placeholder-merger.ts`) until a flush
-  // drops them from the memtable.
+  // Flushes the memtable every five minutes. `placeholder-merger.ts` deletes the placeholders of deleted rows, but
+  // reads still scan those placeholders until the next flush.
   schedule: 'memtable_flush_period_in_ms = 300000',
 };
 
