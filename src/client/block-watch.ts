@@ -13,7 +13,8 @@ const TICK_MS = 250;
 export function watchForBlock(): () => number {
   let [tickedAt, blockedMs] = [performance.now(), 0];
   const lateMs = (): number => Math.max(0, performance.now() - tickedAt - TICK_MS);
-  // Remembers a block for one tick, because Node may run this timer before it reads the answer.
+  // Keeps the last delay in `blockedMs` for one more tick. After a block, Node may run this timer before it reads the
+  // answer.
   const timer = setInterval(() => {
     [blockedMs, tickedAt] = [lateMs(), performance.now()];
   }, TICK_MS).unref();

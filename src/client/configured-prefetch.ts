@@ -6,8 +6,8 @@ const FIRST_SIZE = 4;
 const SMOOTHING = 0.1;
 
 /**
- * Limits the user's `prefetch` to the tasks that the handlers can start within a second. To the queue, a task that
- * waits longer looks like a hung handler, and idle workers cannot get it.
+ * Limits the user's `prefetch` to the tasks that the handlers can start within a second. A task that waited longer
+ * would be kept from idle workers, and the queue would mistake it for a hung handler's task.
  */
 export class ConfiguredPrefetch {
   /** When a prefetched task has waited this long, the fetcher releases the whole buffer. */

@@ -4,8 +4,8 @@ import { sleep, untilAborted } from './abort.ts';
 import { ClientClosedError, ConnectionError, isTransient } from './errors.ts';
 
 /**
- * The back-off between retries: 100–200 ms at first, doubling with each failure up to 1–2 s. A drain gives up 3 s after
- * its deadline, so the maximum leaves room for at least one retry in that time.
+ * The back-off between retries. It starts at 100–200 ms, and doubles with each failure up to 1–2 s. The maximum leaves
+ * room for a retry in the 3 s that a drain waits after its deadline.
  */
 const PAUSES = { backoffMs: 200, maxBackoffMs: 2_000 } as const;
 
@@ -55,8 +55,8 @@ export class Connection {
     send: () => Promise<T>,
     { forMs, signal, backoffSignal = signal, isRepeatable = () => true }: RetryOptions,
   ): Promise<T> {
-    // The deadline for waits and retries. Until this call fails, it limits the wait for another call's back-off. The
-    // first failure resets it, so the retries get the full `forMs`.
+    // The deadline of this call. At first it only limits the wait for a back-off that another call has caused. This
+    // call's first failure resets it, so the retries get the full `forMs`.
     let until = performance.now() + forMs;
     let hasFailed = false;
     let refusals = 0;

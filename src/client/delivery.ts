@@ -34,8 +34,8 @@ import { delayMsOf } from './with-units.ts';
 /** How long a handler has to stop after its signal is aborted. */
 export const ABORT_GRACE_MS = 1_000;
 /**
- * How long a task may wait for its handler to start: `share` of its time-out, but at least `ms`. The wait is limited
- * because the time-out starts with the lease.
+ * How long a task may wait for its handler to start: the fraction `share` of its time-out, but at least `ms`. The
+ * time-out runs from the start of the lease, so a longer wait would leave the handler too little time.
  */
 const WAIT_FOR_START = { share: 0.25, ms: 100 } as const;
 
@@ -46,7 +46,10 @@ export interface DeliveryHost {
   /** The subscriber's time-out for an attempt. */
   readonly maxRunMs: number | null;
   report(error: unknown, during: ErrorContext['during'], delivery: Delivery): void;
-  /** Called once, when the task is settled or abandoned, or its lease is lost. @param error of a failed settlement */
+  /**
+   * Called once, when the task is settled or abandoned, or its lease is lost.
+   * @param error set if the settlement has failed
+   */
   ended(delivery: Delivery, error?: unknown): void;
 }
 
@@ -75,8 +78,8 @@ export class Delivery implements Task, LeaseListener {
    */
   onRefused: ((error: QueueError) => void) | null = null;
   /**
-   * The last settlement that the queue has refused. If the handler then returns, the runner fails the task instead of
-   * completing it. The exception: after a refused ack, the handler may return a new result.
+   * The last settlement that the queue has refused. If the handler then returns, the runner fails the task. The only
+   * exception is a refused ack: the handler can still complete the task by returning a new result.
    */
   refused: { readonly name: SettleName; readonly error: QueueError } | null = null;
   /** When user code got the task, by `performance.now()`. Null: not yet. */
@@ -89,7 +92,7 @@ export class Delivery implements Task, LeaseListener {
   #abort: { readonly reason: unknown } | null = null;
   /** The controller of `signal`. It is created on first use, because it costs more than the rest of this object. */
   #controller: AbortController | null = null;
-  /** Set while a handler has the task. Called when the signal aborts, and when the handler settles the task. */
+  /** Called when the signal aborts, and when the handler settles the task. Null: no handler has the task. */
   #onClosed: (() => void) | null = null;
   /** Aborts the signal at the time-out, if the handler keeps running after it has settled the task. */
   #overrunTimer: NodeJS.Timeout | undefined;
@@ -152,7 +155,10 @@ export class Delivery implements Task, LeaseListener {
     return this.#hasEnded;
   }
 
-  /** Whether `saveProgress` has found the lease gone. The signal aborts later, when `LeaseWatcher` knows the cause. */
+  /**
+   * Whether the queue has refused a `saveProgress` because the lease is lost. The signal aborts later, when
+   * `LeaseWatcher` learns the cause.
+   */
   get hasLostLease(): boolean {
     return this.#hasLostLease;
   }
@@ -177,11 +183,11 @@ export class Delivery implements Task, LeaseListener {
   }
 
   /**
-   * Starts a task's wait for its handler. The standby releases the task if other handlers block the event loop for too
-   * long. Does nothing for a task without a time-out.
-   * @returns a function that ends the wait. It cancels the standby's release, or releases the task now if the wait has
-   *   exceeded `maxWaitMs`. The caller must then `await` before it runs user code, because the cancellation reaches the
-   *   standby in a microtask
+   * Limits how long a task with a time-out waits for its handler to start. Other handlers may block the event loop
+   * meanwhile, so this asks the standby thread (`standby.ts`) to release the task after `maxWaitMs`.
+   * @returns a function that ends the wait. If the wait has exceeded `maxWaitMs`, it releases the task now. Otherwise
+   *   it cancels the thread's release. The cancellation is sent in a microtask, so `await` once before running user
+   *   code
    */
   waitForStart(): () => void {
     if (this.maxRunMs === null || !this.isOpen) return () => {};
@@ -258,8 +264,8 @@ export class Delivery implements Task, LeaseListener {
   }
 
   /**
-   * Releases a task whose lease answer may have waited unread for `ms`, because the event loop was blocked. Unless the
-   * task's time-out is longer than `ms`, it also reports an error: the delay may have cost the task an attempt.
+   * Releases a task that the client has read late, because the event loop was blocked for `ms`. Also reports an error,
+   * because the delay may have cost the task an attempt. It reports none if the task has a time-out longer than `ms`.
    */
   giveBackUnread(ms: number): void {
     void this.giveBack();

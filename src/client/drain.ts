@@ -121,16 +121,17 @@ export class Drain {
   }
 
   /**
-   * Returns the promise for a handler that awaits this drain. The drain also waits for that handler, which would be a
-   * deadlock. So this promise resolves once no other work is left, and the drain goes on until the handler returns.
+   * Returns the promise that a handler gets when it awaits this drain. It resolves once only such waiting handlers are
+   * left. Waiting for the whole drain would deadlock, because the drain waits for the handler. The drain itself goes on
+   * until the handler returns.
    */
   #allBut(scope: HandlerScope, over: Promise<void>): Promise<void> {
     if (!this.#host.parts().some((part) => part === scope.owner)) return over;
     this.#waiting.add(scope);
     const total = (pieces: Iterable<{ work(): number }>) => [...pieces].reduce((sum, piece) => sum + piece.work(), 0);
     return new Promise((resolve, reject) => {
-      // The first check also waits one interval, because a handler may call `drain().then(callback)` and return at
-      // once. `scope.work()` is then 0 at each check, so `callback` runs only after the whole drain.
+      // Checks only after one interval, not at once. A handler may call `drain().then(callback)` and return without
+      // waiting. By the first check its `scope.work()` is 0, so `callback` runs only after the whole drain.
       const timer = setInterval(() => {
         if (scope.work() > 0 && total(this.#host.parts()) <= total(this.#waiting)) resolve();
       }, ABORT_GRACE_MS);
@@ -140,7 +141,8 @@ export class Drain {
 }
 
 /**
- * Winds parts down, and waits until all are idle at the same time. The work of one part can create work for another.
+ * Makes publishers and subscribers refuse new work, and waits until all are idle at the same time. One pass is not
+ * enough, because the work of one can create work for another.
  */
 async function finish(parts: () => readonly DrainPart[]): Promise<void> {
   for (const part of parts()) part.windDown();
@@ -151,8 +153,8 @@ async function finish(parts: () => readonly DrainPart[]): Promise<void> {
 type WaitInHandler = (scope: HandlerScope, over: Promise<void>) => Promise<void>;
 
 /**
- * The promise that `drain()` returns. It subclasses Promise to detect whether a handler awaits it. For a subclass,
- * `await` calls `then`, in the asynchronous context of the awaiting code.
+ * The promise that `drain()` returns. It subclasses Promise to detect whether a handler awaits it. This works because
+ * `await` calls the `then` of a subclass, and does so in the async context of the awaiting code.
  */
 class DrainPromise extends Promise<void> {
   static override readonly [Symbol.species] = Promise;

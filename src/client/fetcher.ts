@@ -32,24 +32,28 @@ const TIMER_ERROR_MS = 2;
 /** The fetcher releases the whole buffer when a task has waited this long in it, unless `prefetch` is set. */
 const STALE_MS = 500;
 /**
- * How long the fetcher keeps refilling the buffer after its last lease call for a taker. Refills skip topics with
- * limits, so endless refills would starve those topics (Q8). Once the buffer is empty, the next taker causes a lease
- * call that includes them.
+ * How long the fetcher keeps prefetching after its last lease call for a waiting consumer. Prefetch-only calls skip
+ * topics with limits, so endless prefetching would starve those topics (Q8). After this time the buffer runs empty, and
+ * the next lease call includes them.
  */
 const REFILL_MS = 250;
 
 /**
- * The fraction of its time-out that a task may spend waiting for a full batch. The time-out starts with the lease.
+ * The fraction of its time-out that a task may spend waiting for a full batch. The wait counts against the time-out,
+ * which starts with the lease.
  */
 const BATCH_WAIT_SHARE = 0.1;
 /**
- * The extra time, beyond `waitMs`, that a batch waits for a lease call in flight. Otherwise the fetcher might have to
- * release that call's tasks, although they have already counted against their topic's limit.
+ * The extra time, beyond `waitMs`, that a batch waits for a lease call in flight. Without it, that call's tasks could
+ * miss the batch and be released. They would still have counted against their topic's limit.
  */
 const LAST_POLL_MS = 500;
 /** If downloading an answer uses more than this share of a task's lease or time-out, lease calls get smaller. */
 const DOWNLOAD_SHARE = 0.5;
-/** The fetcher releases a new task if a blocked event loop may have delayed it by over this share of its lease. */
+/**
+ * The fetcher releases a new task if the event loop was blocked for more than this fraction of the lease time just
+ * before the task was read.
+ */
 const UNREAD_SHARE = 0.75;
 
 export interface Taker {
@@ -89,7 +93,10 @@ export class Fetcher {
   readonly #limit = new AdaptiveLimit(LEASE_TASKS);
   #isAborted = false;
   #isLeasing = false;
-  /** The latest long poll that fills a batch. `takeMany` waits for it up to `LAST_POLL_MS` past the deadline. */
+  /**
+   * The latest lease call that waits for tasks to fill a batch. `takeMany` waits for it up to `LAST_POLL_MS` longer
+   * than its own `waitMs`.
+   */
   #batchPoll = Promise.resolve();
   /** Whether the last lease call returned as many tasks as it asked for, which suggests that more are ready. */
   #hasMore = false;
@@ -126,7 +133,7 @@ export class Fetcher {
 
   /**
    * Waits for a task from the next lease call.
-   * @param pending holds the taker while it waits, so that the caller can `cancel` it
+   * @param pending this wait is in the set until it ends, so that the caller can `cancel` it
    * @returns null once the fetcher has stopped
    */
   takeNext(pending: Set<Taker> | null): Promise<Delivery | null> {
@@ -161,8 +168,8 @@ export class Fetcher {
       return delivery === null ? [] : [delivery];
     }
     const takers = new Set<Taker>();
-    // Ignores lease errors for `others`, so that the batch keeps the tasks that it already has. If the error persists,
-    // `first` throws it, in this call or the next.
+    // Ignores lease errors while it waits for the rest of the batch, so that the batch keeps the tasks that it already
+    // has. If the error persists, the wait for `first` throws it, in this call or the next.
     const others = Array.from(
       { length: size - 1 },
       () => this.takeBuffered() ?? this.takeNext(takers).catch(() => null),
@@ -211,7 +218,7 @@ export class Fetcher {
     }
   }
 
-  /** Ends the waits of these takers without a task: each gets null. */
+  /** Ends these waits for a task. Each resolves with null. */
   cancel(takers: ReadonlySet<Taker>): void {
     for (const taker of takers) {
       this.#takers.delete(taker);
@@ -238,13 +245,13 @@ export class Fetcher {
     for (const delivery of this.#taken) delivery.giveBackUnstarted();
   }
 
-  /** Ends the long poll, and leases no more. If the poll still returns tasks, waiting takers get them. */
+  /** Ends the long poll, and leases no more. If the poll still returns tasks, waiting consumers get them. */
   stop(): void {
     this.#stopped.abort();
     this.#cancelTakersIfStopped();
   }
 
-  /** Cancels all takers, and hands out no further task. @returns the unsettled tasks */
+  /** Ends all waits for a task, and hands out no further task. @returns the unsettled tasks */
   abort(): readonly Delivery[] {
     this.#isAborted = true;
     this.cancel(this.#takers);
@@ -277,7 +284,7 @@ export class Fetcher {
     if (this.#isAborted || (this.#stopped.signal.aborted && !this.#isLeasing)) this.cancel(this.#takers);
   }
 
-  /** Schedules a lease call for the end of this event loop iteration, so that one call serves all takers. */
+  /** Schedules a lease call for the end of this event loop iteration, so that one call serves all waiting consumers. */
   #leaseSoon(): void {
     this.#soon ??= setImmediate(() => {
       this.#soon = null;
@@ -285,8 +292,8 @@ export class Fetcher {
       const demand = this.#demand();
       if (demand === null) return;
       const call = this.#lease(demand);
-      // Saves a poll that fills a batch (`demand.waitMs` > 0), so that `takeMany` can wait for it. Skips this on a
-      // `TestQueue` (which has `whenReady`), where a poll times out only when the test advances its clock.
+      // Remembers a call that waits for tasks to fill a batch, so that `takeMany` can wait for its answer. A
+      // `TestQueue` (it has `whenReady`) is exempt, because its polls time out only when the test advances the clock.
       if (demand.waitMs && this.#context.backend.whenReady === undefined) this.#batchPoll = call;
     });
   }
@@ -298,18 +305,18 @@ export class Fetcher {
       this.#configuredPrefetch?.size(this.#taken.size) ?? Math.min(this.automaticPrefetch.ahead, LEASE_TASKS);
     const room = Math.max(0, target - this.#buffer.size);
     const max = Math.min(takers + room, LEASE_TASKS);
-    // Ends the poll when the last taker stops waiting. A task leased after that would count against its topic's limit
-    // while no handler is ready for it.
+    // Limits the poll to the time in which some consumer still waits. A task leased after that would count against its
+    // topic's limit while no handler is ready for it.
     const leftMs = this.#longestWaitMs();
     const wait = leftMs < this.#settings.request.waitMs && { waitMs: leftMs };
     if (leftMs > 0) return { max, ...(max > takers && { ahead: max - takers }), ...wait };
     if (performance.now() - this.#servedTakersAt > REFILL_MS) return null;
-    // No taker waits, so this call only prefetches. It must return at once, because only one lease call runs at a time.
-    // A prefetch skips topics with limits, so a long poll would keep a new taker from their tasks.
+    // No consumer waits, so this call only prefetches. It uses `waitMs: 0`, because only one lease call runs at a time.
+    // A long poll would hold up the call for the next consumer, and only that call includes topics with limits.
     return this.#hasMore && room > target / 2 ? { max: room, ahead: room, waitMs: 0 } : null;
   }
 
-  /** The time until the last taker stops waiting. It is not positive if no taker waits. */
+  /** The time until the last consumer stops waiting for a task. It is zero or negative if none waits. */
   #longestWaitMs(): number {
     let last = 0;
     for (const { leavesAt } of this.#takers) last = Math.max(last, leavesAt);
@@ -392,7 +399,7 @@ export class Fetcher {
     return [];
   }
 
-  /** Rejects all takers after a permanent error. After any other error, pauses before the next call. */
+  /** Rejects all waits for a task after a permanent error. After any other error, pauses before the next call. */
   async #onError(error: unknown): Promise<void> {
     this.#host.onLeaseError(error);
     if (isRefusal(error) || !(error instanceof QueueError) || error.code === 'shutting-down') {
@@ -412,8 +419,8 @@ export class Fetcher {
   }
 
   /**
-   * Whether a task may wait in the buffer. A task with a time-out or on its last attempt may not. The queue never
-   * prefetches such a task, but it can arrive for a taker that has just stopped waiting.
+   * Whether a task may wait in the prefetch buffer. A task with a time-out or on its last attempt may not. The queue
+   * never sends such a task as a prefetch. But the consumer that asked for it may have stopped waiting meanwhile.
    */
   #mayBuffer({ maxRunMs, isLastAttempt }: Delivery): boolean {
     const hasRoom = this.#buffer.size < (this.#settings.prefetch ?? Number.POSITIVE_INFINITY);

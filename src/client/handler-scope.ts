@@ -8,11 +8,11 @@ export interface HandlerScope {
   /** The handler's subscriber. */
   readonly owner: { isDraining(): boolean };
   /**
-   * While the handler runs, returns the number of its unfinished tasks, plus 1 for the handler itself. Returns 0 once
-   * the handler has finished or is considered hung.
+   * Counts the handler's part of the work that a drain waits for: 1 for the handler, plus 1 for each of its unfinished
+   * tasks. Returns 0 once the handler has returned or counts as hung.
    */
   work(): number;
-  /** The handler's running calls to the queue. It cannot abort them, so it does not count as hung until they end. */
+  /** The handler's running calls to the queue. The handler cannot abort them, so it is not hung while they run. */
   calls?: Set<Promise<unknown>>;
 }
 

@@ -1,4 +1,4 @@
-/** The queue of a remote server. Its methods derive from the table of operations, so it has one for each route. */
+/** The queue of a remote server. Its methods are generated from the table of operations, one for each HTTP route. */
 import { STATUS_CODES } from 'node:http';
 import {
   type Args,
@@ -52,7 +52,7 @@ const DERIVED = HTTP_OPERATIONS.filter(
   (name) => OPERATIONS[name].route !== 'custom' && name !== 'presence',
 ) as Derived[];
 
-/** The time-out of a presence call, which a worker keeps open to show that it is alive. The worker then reconnects. */
+/** The time-out of the request that a worker keeps open to show that it is alive. After it, the worker reconnects. */
 const PRESENCE_MS = 86_400_000;
 
 /** The duration of one poll of `drained`. It is below the time-out of common proxies. */

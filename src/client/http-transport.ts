@@ -38,7 +38,7 @@ export interface HttpAnswer {
   readonly text: string;
 }
 
-/** The options of a request as plain data, so that the standby thread can send it. */
+/** The options of a request as plain data, for the thread that extends leases in the background (`standby.ts`). */
 export interface PlainRoute {
   readonly request: https.RequestOptions;
   /** The request that first opens a tunnel through a proxy. */
@@ -52,9 +52,9 @@ type SecureOptions = Pick<ConnectionOptions, 'secureContext'>;
 /** After a half-close, the server has this long to respond or to close the socket. */
 const HALF_CLOSE_MS = 5_000;
 /**
- * The minimum time between sending a long poll and cancelling it, if the server may be behind a proxy
- * (`#mayBeProxied`). Cancelling half-closes the socket, which can make a proxy drop an answer with leased tasks. The
- * delay lets an immediate answer arrive first.
+ * The minimum age of a long poll before the client cancels it, if the server may be behind a proxy. Cancelling
+ * half-closes the socket, which can make a proxy drop an answer with leased tasks. The delay lets an immediate answer
+ * arrive first.
  */
 const PROXIED_POLL_MS = 1_000;
 

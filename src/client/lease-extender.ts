@@ -3,8 +3,10 @@
  *
  * The clocks of the worker and the queue may differ, so the worker times each lease on its own monotonic clock. It
  * counts a new lease from its arrival, so it may see the end slightly too late. That is safe: the queue rejects
- * settlements after the true end. While handlers block the event loop, a standby extends the leases (`standby.ts`). A
- * lease's *cover* is the period in which the standby does so.
+ * settlements after the true end.
+ *
+ * While handlers block the event loop, a *standby* keeps the leases alive (`standby.ts`). For a remote queue, it is a
+ * background thread. A lease's *cover* is the period in which the standby extends it.
  */
 import type { LeasedTask, SettleItem, SettleRequest } from '../api/queue.ts';
 import type { EndCause } from '../core/attempt-history.ts';
@@ -28,19 +30,22 @@ export interface ExtenderOptions {
 const NEVER = Number.POSITIVE_INFINITY;
 const SPARE_MS = 1_000;
 /**
- * The standby extends a lease for at most this many lease times while the event loop is blocked. So a worker in an
- * endless loop still loses its tasks (Q1).
+ * While the event loop is blocked, the standby (`standby.ts`) keeps a lease alive for at most this many times
+ * `leaseMs`. So a worker in an endless loop still loses its tasks (Q1).
  */
 const COVERED_LEASES = 10;
 /**
- * The number of timer steps in the wait for an extension. The client gives up the lease if no extension succeeds within
- * `leadMs`. A blocked event loop uses up only one step, however long the block lasts, because the standby extends the
- * lease meanwhile (`standby.ts`).
+ * The client gives up a lease if no extension succeeds within `leadMs`. It measures that wait in this many short
+ * timers. A blocked event loop thus uses up only one of them, however long the block lasts. The standby (`standby.ts`)
+ * keeps the lease alive during the block.
  */
 const WAIT_STEPS = 20;
 /** A timer that fires this late was held up by a blocked event loop. */
 const LATE_MS = 100;
-/** The client has at least this long to send a settlement, before the standby sends its copy (`backUp`). */
+/**
+ * The minimum delay before the standby thread sends its copy of a settlement (`backUp`). The main thread normally sends
+ * the original within this time.
+ */
 const SETTLEMENT_MS = 200;
 
 /**
@@ -76,8 +81,8 @@ export class LeaseExtender {
   }
 
   /**
-   * If the event loop was just blocked, restarts the period in which the standby extends each lease. So each new block
-   * gets the full `COVERED_LEASES` lease times.
+   * If the event loop was just blocked, resets the limit on how long the standby keeps each lease alive. So the next
+   * block gets the full time again (`COVERED_LEASES`).
    */
   renewAfterBlock(now: number): void {
     if (now < Math.max(this.#firesAt, this.#renewedAt) + LATE_MS) return;
@@ -120,7 +125,7 @@ export class ActiveLease {
   /** When the client asked for the lease, or for its latest extension. */
   #askedAt: number;
   #extendAt = 0;
-  /** When the current step of the wait for an extension ends (`WAIT_STEPS`). */
+  /** When the current one of the `WAIT_STEPS` timers ends. Together they limit the wait for an extension. */
   #stepEndsAt = 0;
   #stepsLeft = 0;
   /** The time-out of the task or its topic, counted from `arrivedAt`. */
@@ -128,7 +133,7 @@ export class ActiveLease {
   /** The time-out of the subscriber, counted from the start of the handler. */
   #ownLimit: { readonly ms: number; readonly at: number } | null = null;
   #isKept = false;
-  /** What the standby does for this lease. `nothing` is final. */
+  /** What the standby does for this lease if the event loop blocks. `nothing`: the attempt has ended. */
   #standbyTask: 'extend' | 'settle' | 'nothing' = 'extend';
 
   /**
@@ -149,7 +154,10 @@ export class ActiveLease {
     this.keep();
   }
 
-  /** When `onDue` must run next: to extend, to count one of the `WAIT_STEPS`, or to time out. Monotonic clock. */
+  /**
+   * When `onDue` must run next, on the monotonic clock. It then extends the lease, counts down the wait for an
+   * extension (`WAIT_STEPS`), or times the attempt out.
+   */
   get dueAt(): number {
     return Math.min(this.#extendAt, this.#stepEndsAt, this.timesOutAt);
   }
@@ -173,8 +181,9 @@ export class ActiveLease {
   }
 
   /**
-   * Stops the regular extensions, and lets the standby extend the lease while the settlement is in flight. The cover
-   * may outlast the subscriber's time-out, because a large result may take longer to upload.
+   * Stops the regular extensions, because the task is being settled. The standby keeps the lease alive while the
+   * settlement is in flight. It may do so beyond the subscriber's time-out, because a large result can be slow to
+   * upload.
    */
   beginSettling(): void {
     if (this.#isKept && this.#ownLimit !== null) this.cover(NEVER);
@@ -182,10 +191,11 @@ export class ActiveLease {
   }
 
   /**
-   * Gives the standby a copy of a settlement, to send if the next handler blocks the event loop. Otherwise the task
-   * could time out or lose its lease during the block, and finished work would run again. Skips a task that has no
-   * time-out and is younger than a tenth of `leaseMs`.
-   * @param undoMs the standby holds the copy for at least this long, so that `cover()` can withdraw it
+   * Gives the standby thread a copy of a settlement. The thread sends it if the next handler blocks the event loop.
+   * Otherwise the task could time out or lose its lease during the block, and finished work would run again.
+   *
+   * A task needs no copy if it has no time-out, and arrived less than a tenth of `leaseMs` ago.
+   * @param undoMs the thread waits at least this long before it sends the copy. Until then, `cover()` can cancel it
    */
   backUp(settlement: SettleRequest, undoMs = 0): void {
     const ageMs = performance.now() - this.arrivedAt;
@@ -199,8 +209,8 @@ export class ActiveLease {
   }
 
   /**
-   * Stops the standby (`standby.ts`) from extending this lease. `drop` does not do this, because it runs before the
-   * settlement is sent. If the event loop blocks in between, the standby must keep the lease alive.
+   * Stops the standby (`standby.ts`) from extending this lease. This is separate from `drop`, which runs before the
+   * settlement is sent. If the event loop blocks before the settlement goes out, the standby must keep the lease alive.
    */
   uncover(): void {
     this.#standbyTask = 'nothing';
@@ -248,20 +258,23 @@ export class ActiveLease {
     this.#listener.timedOut(new AttemptEndedError('timed-out', detail));
   }
 
-  /** Restarts the cover, unless the standby holds a settlement from `backUp`. */
+  /** Restarts the period in which the standby extends the lease, unless it is to send a settlement (`backUp`). */
   renew(): void {
     if (this.#standbyTask === 'extend') this.cover();
   }
 
-  /** Lets the standby extend the lease. This replaces a settlement from `backUp`. */
+  /**
+   * Tells the standby to extend the lease if the event loop blocks, at most until `endsAt`. This cancels a settlement
+   * that `backUp` has given it.
+   */
   cover(endsAt = this.#ownLimit?.at ?? NEVER): void {
     this.#standbyTask = 'extend';
     this.#extender.options.standby.set(this.leaseId, this.#coverOf(endsAt));
   }
 
   /**
-   * Computes the cover of this lease. It starts once the regular extension is `leadMs / 4` overdue. It ends
-   * `COVERED_LEASES` lease times from now, or at the monotonic time `endsAt` if that is sooner.
+   * Computes the period in which the standby extends this lease. It starts when the regular extension is `leadMs / 4`
+   * overdue. It ends `COVERED_LEASES * leaseMs` from now, or at the monotonic time `endsAt` if that is sooner.
    */
   #coverOf(endsAt: number): Cover {
     const { leaseMs, leadMs } = this.#extender.options;

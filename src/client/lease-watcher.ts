@@ -16,12 +16,12 @@ import type { Backend } from './backend.ts';
 import { ConnectionError, isRefusal } from './errors.ts';
 import { HttpQueue } from './http-queue.ts';
 
-/** How often the watcher looks for new leases. It starts at most one watch in this time. */
+/** How often the watcher looks for new leases. It replaces its polls at most once in this time. */
 const TICK_MS = 500;
-/** A lease starts a watch only once it is this old, so that quick tasks cost no extra call. */
+/** A new lease causes a poll only once it is this old, so that quick tasks cost no extra call. */
 const MIN_AGE_MS = 250;
 const WAIT_MS = 20_000;
-/** The wait of a short poll. On a fast link, it ends before the next tick. */
+/** The `waitMs` of a poll that includes new leases. On a fast link, such a poll ends within one `TICK_MS`. */
 const SHORT_WAIT_MS = 400;
 const PAUSE_AFTER_ERROR_MS = 2_000;
 
@@ -32,7 +32,7 @@ interface Lease {
 }
 
 interface Watch {
-  /** The leases of the polls that are under way. One poll takes at most `LEASE_TASKS`. */
+  /** The leases that the running polls watch, by id. Each poll watches at most `LEASE_TASKS` of them. */
   readonly leases: Map<string, Lease>;
   readonly isShort: boolean;
   readonly controller: AbortController;
@@ -43,7 +43,7 @@ export class LeaseWatcher {
   readonly #leases: ReadonlySet<Lease>;
   #timer: NodeJS.Timeout | null = null;
   #watch: Watch | null = null;
-  /** The leases that any watch has included. */
+  /** The leases that some poll has already included. All others count as new. */
   readonly #known = new WeakSet<Lease>();
   #pausedUntil = 0;
 
@@ -80,9 +80,9 @@ export class LeaseWatcher {
       this.#endWatch();
       const watch = {
         leases: new Map(leases.map((lease) => [lease.leaseId, lease])),
-        // Aborting a remote poll can lose its answer, so a poll with new leases is short and runs to its end. An
-        // in-process poll is safe to abort, and stays long. On a `TestQueue`, a short poll would not end until the test
-        // advances the clock.
+        // A remote poll with new leases waits only `SHORT_WAIT_MS`, and is not replaced before it ends. Aborting it
+        // could lose its answer. An in-process poll is safe to abort, so it always waits `WAIT_MS`. That also suits a
+        // `TestQueue`, where no poll times out until the test advances the clock.
         isShort: this.#backend instanceof HttpQueue && leases.some((lease) => !this.#known.has(lease)),
         controller: new AbortController(),
       };

@@ -137,7 +137,7 @@ export abstract class Drainable implements TwoPhase {
     return this.#phase === 'closed' || this.#parent.phase() === 'closed';
   }
 
-  /** Whether a `drain()` is pending. */
+  /** Whether a `drain()` has told this object to finish its work, and has not closed it yet. */
   protected get isDrainPending(): boolean {
     return this.#phase === 'winding-down';
   }

@@ -3,7 +3,10 @@ import { ANSWER_MS, abortedBy, LONGEST_TIMER_MS } from './abort.ts';
 import type { Connection } from './connection.ts';
 import { ConnectionError, isTransient } from './errors.ts';
 
-/** The maximum duration of a short poll. Each call gets a turn about this often, up to 80 calls on four connections. */
+/**
+ * When all connections for long polls are busy, further calls take turns with *short polls*. This is the maximum
+ * duration of one. With up to 80 calls on four connections, each call gets a turn about this often.
+ */
 const LONGEST_SHORT_MS = 250;
 /** The minimum duration of a short poll. It limits a connection to about 80 polls a second, unless polls end early. */
 const SHORTEST_MS = 12;
@@ -20,7 +23,7 @@ const SHORTEST_MS = 12;
 export class LongPollPool {
   /** The error of the latest poll that ran out of retries. */
   outage: unknown = null;
-  /** When a poll in `#firstPolls` last got its answer, by `performance.now()`. */
+  /** When the server last answered a non-waiting first poll (`#firstPolls`), by `performance.now()`. */
   firstAnsweredAt = Number.NEGATIVE_INFINITY;
   readonly #longMs: number;
   readonly #long: Semaphore;
@@ -58,8 +61,8 @@ export class LongPollPool {
   }
 
   /**
-   * The duration of a short poll. It shrinks as more calls wait, so that each call gets a turn about once in
-   * `LONGEST_SHORT_MS`. The minimum is `SHORTEST_MS`.
+   * The duration of a poll on the round-robin connections. It shrinks as more calls wait, so that each call gets a turn
+   * about once in `LONGEST_SHORT_MS`. The minimum is `SHORTEST_MS`.
    */
   #shortMs(): number {
     const turns = (this.#short.waiting + 1) / this.#shortLimit;
@@ -92,9 +95,9 @@ const UNANSWERED = Symbol('unanswered');
 /**
  * Polls until an answer ends the wait, or for `forMs`.
  *
- * A wait with `unanswered` can time out while it is queued for a connection, although its task has ended. So it makes
- * one last poll, which returns at once (a first poll in `LongPollPool`). That poll keeps waiting for a connection as
- * long as the server answers other first polls.
+ * With `unanswered`, the time can run out while the call is still queued for a connection. Its task may have ended by
+ * then, so the call makes one last poll, which does not wait at the server. That poll stays queued for a connection as
+ * long as the server keeps answering other non-waiting polls.
  * @returns the last answer, or the result of `unanswered`
  * @throws the reason of an aborted signal
  */

@@ -12,7 +12,7 @@ export type Nack = Omit<NonNullable<SettleRequest['nack']>[number], 'leaseId'>;
  */
 export const NACK: unique symbol = Symbol.for('ebbmark.nack');
 
-/** Whether a handler has returned an Error. That fails the task, instead of being stored as the result `{}`. */
+/** Whether a handler has returned an Error. That fails the task. Otherwise it would complete with the result `{}`. */
 export const isError = (value: unknown): boolean => types.isNativeError(value) || isInstance(value, Error);
 
 /** Converts any thrown value into a nack. It never throws. */
@@ -22,8 +22,8 @@ export const nackOf = (thrown: unknown): Nack => ({
 });
 
 /**
- * Replaces a thrown non-Error that JSON cannot serialize, such as an HTTP response with a cycle, with a short
- * description.
+ * Returns the thrown value, or a short description if it is not an Error and JSON cannot serialize it. An example is an
+ * HTTP response with a cycle.
  */
 function printable(thrown: unknown): unknown {
   try {

@@ -47,8 +47,10 @@ type Typed = 'task' | 'tasks' | 'taskByMessageId' | 'setSchedule';
 type OfQueue = Pick<QueueMethods, Exclude<ClientOperation & keyof QueueMethods, Typed>>;
 
 /**
- * The client's methods. The type maps over `QueueMethods`, so that editors show the docstrings of those methods. On the
- * server, an operation with `scope: 'filter'` also takes the API key's prefixes. This type omits that argument.
+ * The client's methods. The type maps over `QueueMethods`, so that editors show the docstrings of those methods.
+ *
+ * An operation with `scope: 'filter'` has an extra argument on the server: the API key's prefixes. This type omits that
+ * argument.
  */
 type Methods = {
   readonly [N in keyof OfQueue]: (

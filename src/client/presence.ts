@@ -2,7 +2,10 @@ import { sleep } from './abort.ts';
 import type { Backend } from './backend.ts';
 import { isRefusal } from './errors.ts';
 
-/** Caps the delay before a reconnection. The delay is a random 10–30 % of `returnAfterMs`, so at most 3 seconds. */
+/**
+ * The delay before a reconnection is a random 10–30 % of `returnAfterMs`, or of this value if it is smaller. So the
+ * delay is at most 3 seconds.
+ */
 const MAX_RECONNECT_WINDOW_MS = 10_000;
 
 /**

@@ -24,7 +24,7 @@ const CALLS = 4;
 const CALL_TASKS = 500;
 /** The most bytes of tasks in one call. The whole request then fits nginx's default limit of 1 MiB. */
 const CALL_BYTES = 1_000_000;
-/** How long `#maxBytes` stays lowered after `body-too-large`. It resets, because a proxy's limit may be temporary. */
+/** How long calls stay smaller after a `body-too-large` error. Not for ever, as a proxy's limit may be temporary. */
 const SHRINK_MS = 60_000;
 
 interface Waiting {
@@ -40,7 +40,7 @@ interface Waiting {
   readonly reject: (error: unknown) => void;
 }
 
-/** The unsent tasks of one topic. A backlog exists while it waits for its turn, or while its topic is in a call. */
+/** The unsent tasks of one topic. The entry exists while the topic waits for its turn, or has tasks in a call. */
 interface Backlog {
   readonly topic: string;
   readonly tasks: Fifo<Waiting>;
@@ -55,7 +55,7 @@ export class PublishBatcher {
   readonly #closing: AbortSignal;
   readonly #backlogs = new Map<string, Backlog>();
   readonly #turns = new Fifo<Backlog>();
-  /** The producers that no call is using. */
+  /** The producer ids that no call is using, each with its next sequence number. The queue detects retries by them. */
   readonly #idle: Producer[] = [];
   /** The tasks of each call in flight. */
   readonly #calls = new Set<readonly Waiting[]>();
@@ -192,8 +192,8 @@ export class PublishBatcher {
   #enqueue(batch: readonly Waiting[], producer: Producer): Promise<readonly EnqueueResult[]> {
     const { connection, enqueueJson, retryMs } = this.#context;
     const texts = batch.map(({ text }) => text);
-    // Retries for at most half of `RECEIPT_MS`. After `RECEIPT_MS` the queue forgets the call, and a retry could store
-    // the tasks twice. Uses `Date.now()`, because it also counts the time that the machine sleeps.
+    // Retries for at most half of `RECEIPT_MS`, the time for which the queue remembers a call. A retry after that time
+    // could store the tasks twice. Uses `Date.now()`, because it also counts the time that the machine sleeps.
     const safeUntil = Date.now() + RECEIPT_MS / 2;
     const retry = { forMs: retryMs, signal: this.#closing, isRepeatable: () => Date.now() < safeUntil };
     // A call with several tasks has no single parent span.

@@ -65,11 +65,12 @@ const outcomeOf = (value: unknown): Outcome => (isError(value) ? { error: value 
 const entryOutcomeOf = (value: unknown): Outcome => rejectionOf(value) ?? outcomeOf(value);
 
 /**
- * Returns the failure in a rejected entry of `Promise.allSettled`, or null. Without this check, the entry would count
- * as a result, and complete the failed task.
+ * Returns the failure if `value` is a rejected entry of `Promise.allSettled`, and otherwise null. Without this check,
+ * the entry would count as a result, and complete the failed task.
  *
- * An entry has exactly the fields `status` and `reason`, and its reason can be any value. An object with other fields
- * is the handler's own result, unless its reason is an Error or has a `message`.
+ * An object with `status: 'rejected'` counts as such an entry in two cases:
+ * - Its only fields are `status` and `reason`.
+ * - Its `reason` is an Error, or has a `message`.
  */
 function rejectionOf(value: unknown): Outcome | null {
   if (!value || read(value, 'status') !== 'rejected') return null;
@@ -111,7 +112,8 @@ export class Runner {
   }
 
   /**
-   * Runs a handler and starts the settlements. Resolves when the slot is free, without waiting for them. Never rejects.
+   * Runs a handler, and starts to settle its tasks. Resolves when the handler has returned or counts as hung, without
+   * waiting for the settlements. Never rejects.
    */
   async run(tasks: readonly Delivery[], work: Work): Promise<void> {
     this.#host.beginWork();
@@ -160,9 +162,9 @@ export class Runner {
   }
 
   /**
-   * Waits until a handler returns or hangs. A handler must stop once none of its tasks is open, and at least one is
-   * aborted. The runner first waits for the handler's running calls to the queue, and then for `ABORT_GRACE_MS`. If the
-   * handler still runs after that, it counts as hung.
+   * Waits until a handler returns or counts as hung. A handler must stop once all its tasks are settled or aborted, and
+   * at least one is aborted. The runner then waits for the handler's running calls to the queue, plus `ABORT_GRACE_MS`.
+   * A handler that still runs after that counts as hung.
    */
   #untilHung(tasks: readonly Delivery[], call: () => ReturnType<Work>): ReturnType<Work> {
     return new Promise((resolve) => {

@@ -4,7 +4,10 @@ import { halvesOf } from '../core/halves.ts';
 import { callIn } from '../telemetry/spans.ts';
 import { isBatchWide, isRefusal } from './errors.ts';
 
-/** How long an item waits for its batch to fill while another call is in flight. At `CALLS` calls, it waits longer. */
+/**
+ * How long an item waits for its batch to fill while another call is in flight. With `CALLS` calls in flight, it waits
+ * until one returns.
+ */
 const LINGER_MS = 3;
 
 interface Waiting<I, O> {

@@ -48,7 +48,7 @@ export class Settlements {
     this.#extendForMs = leadMs;
   }
 
-  /** Backpressure for slots: returns a promise to await while too many bytes of settlements are unsent, else null. */
+  /** Applies backpressure. Returns a promise to await if too many bytes of settlements are unsent, otherwise null. */
   readonly untilRoom = (): Promise<void> | null => this.#settlements.untilRoom();
 
   /** Completes a task. @throws QueueError `invalid-input` if the result is neither a JSON value nor bytes */
@@ -128,7 +128,10 @@ export class Settlements {
     return entries.map((entry, at) => later.get(entry) ?? answers[at]!);
   }
 
-  /** Resends `entries` until none gets `store-unavailable`, for up to `#retryMs`. One call keeps them in order. */
+  /**
+   * Resends `entries` until none gets `store-unavailable`, for up to `#retryMs`. It sends them all in one call, so that
+   * they stay in order.
+   */
   #retry(entries: readonly Entry[]): Promise<readonly SettleItem[]> {
     const send = async () => allAvailable(await this.#settle(entries));
     return this.#connection.call(send, { forMs: this.#retryMs, signal: this.#closing });

@@ -13,8 +13,8 @@ export interface SlotsHost extends Pick<Settlements, 'untilRoom'> {
   readonly fetcher: Fetcher;
   readonly runner: Runner;
   /**
-   * Waits until the task may start (`clearanceOf` in `suspects.ts`), and parses the payload. Returns null if there is
-   * nothing to await. Never rejects, but may settle the task.
+   * Parses the payload. A task that may have crashed a worker first waits until it may start (`suspects.ts`). Returns
+   * null if there is nothing to await. Never rejects, but may settle the task.
    */
   prepare(delivery: Delivery): Promise<void> | null;
 }

@@ -3,8 +3,10 @@
  * long: if they await the same event, Node resumes all of them before it serves a timer or a socket.
  *
  * Each lease has a *cover*: the period in which the standby extends it. Each regular extension postpones the cover, so
- * a standby is normally idle. An extension does not postpone a task's time-out. So the standby thread can also settle a
- * task: it sends the outcome of a finished handler, or releases a task whose handler has not begun.
+ * a standby is normally idle.
+ *
+ * An extension cannot save a task from its time-out. So the standby thread can also settle a task. It sends the outcome
+ * of a finished handler, or releases a task whose handler has not begun.
  *
  * For a server, the standby is a thread (`standby-thread.ts`). For an embedded queue, see `core/local-leases.ts`.
  */
@@ -37,16 +39,19 @@ export interface Standby {
 export const CALL_BYTES = { all: 800_000, item: 2_000, settlement: 64 * 1024 } as const;
 const ROUTE_MS = 1_000;
 
-/** The message with which a standby joins the thread. */
+/** The message that registers a `ThreadStandby` with the shared thread. */
 export interface Join {
   readonly port: MessagePort;
   readonly leaseMs: number;
   readonly callBytes: typeof CALL_BYTES;
 }
 
-/** The message with which a standby changes its covers. */
+/** The message that tells the thread which leases to extend or settle, and when. */
 export interface Update {
-  /** `[leaseId, from, until, body, …]`. Node copies a flat list four times as fast as a Map of objects. */
+  /**
+   * Four values for each changed lease: `leaseId, from, until, body`. `body` is a settlement to send, or null. The list
+   * is flat, because Node copies that four times as fast as a Map of objects.
+   */
   readonly changes: (string | number | null)[];
   /** The request options with which the thread calls the server. Null: unchanged. Never null in the first update. */
   readonly route: PlainRoute | null;
@@ -143,8 +148,8 @@ class ThreadStandby implements Standby {
 }
 
 /**
- * Returns a function that gives the standby for a lease time. Subscribers with the same lease time share a standby, so
- * a subscriber that is never closed leaks no message port.
+ * Returns a function that gives the standby for a `leaseMs`. Subscribers with the same `leaseMs` share one standby.
+ * Otherwise each subscriber that is never closed would leak a message port.
  */
 export function standbysOf(
   backend: Backend,

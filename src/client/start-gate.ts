@@ -9,15 +9,17 @@ export class StartGate {
   /** Whether the queue has ever sent this subscriber a task with a time-out. Tasks must then use `ownTurn`. */
   hasTimeOuts = false;
   /**
-   * Returns a promise for the next turn of the event loop, if one is overdue. Call and await it until it returns null.
-   * Otherwise CPU-bound handlers would run back to back in microtasks, and starve acks and extensions.
+   * Yields to the event loop if it has been blocked for a few milliseconds, and otherwise returns null. Call and await
+   * it until it returns null. Without that, CPU-bound handlers would run back to back, and starve acks and extensions.
    */
   readonly nextTurn = eventLoopYielder();
 
   /**
-   * Waits until these tasks can start in their own `setImmediate` callback, with no `nextTurn` overdue. Otherwise their
-   * handler could block the event loop before the client sees that the previous handler has finished. Releases each
-   * task that has waited longer than its `maxWaitMs`.
+   * Waits for a `setImmediate` callback in which only these tasks start. It waits again if the event loop needs a yield
+   * (`nextTurn`). Otherwise their handler could block the loop before the client sees that the previous handler has
+   * finished.
+   *
+   * Releases each task that has waited longer than its `maxWaitMs`.
    */
   async ownTurn(tasks: readonly Delivery[]): Promise<void> {
     const ends = tasks.map((task) => task.waitForStart());

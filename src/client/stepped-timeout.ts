@@ -1,12 +1,14 @@
 /**
- * A stepped time-out is a chain of short timers, so a blocked event loop uses up only one step of it. A call needs
- * several turns of the loop, to connect, do the TLS handshake and read its answer. Handlers can block each turn.
+ * A stepped time-out is a chain of short timers. A blocked event loop uses up only one of them, however long the block
+ * lasts. A single timer could expire although the server is fast: a call needs several iterations of the event loop
+ * (connect, TLS handshake, read), and handlers can block each one.
  */
 import { LONGEST_TIMER_MS } from './abort.ts';
 
 /**
- * The number of steps in a time-out. It must exceed the event loop turns of a TLS call through a proxy (about seven).
- * It must stay below `WAIT_STEPS` (`lease-extender.ts`), so that an extension can be retried after a time-out.
+ * The number of timers in a time-out. It must exceed the number of event loop iterations that a TLS call through a
+ * proxy needs (about seven). It must stay below `WAIT_STEPS` (`lease-extender.ts`), so that an extension can be retried
+ * after a time-out.
  */
 const STEPS = 12;
 
@@ -21,7 +23,7 @@ export function steppedTimeout(ms: number, call: () => void): () => void {
   let stepEndsAt = performance.now() + stepMs;
   let lastRead: NodeJS.Immediate | undefined;
   let timer = setTimeout(function step() {
-    // `setImmediate` lets Node read its sockets first. The answer may have come during the last step's block.
+    // `setImmediate` lets Node read its sockets first. The answer may have arrived while the event loop was blocked.
     if (--stepsLeft === 0) {
       lastRead = setImmediate(call);
       return;

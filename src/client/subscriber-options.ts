@@ -102,8 +102,8 @@ export function subscriberSettings(topics: readonly string[], options: PlainSubs
 }
 
 /**
- * Adds a random suffix to a worker's name, and shortens its start if necessary. Without the suffix, a restarted
- * container, which has the same host name and process id, would look like the old worker reconnecting.
+ * Adds a random suffix to a worker's name, and cuts off its start if it gets too long. A restarted container has the
+ * same host name and process id. Without the suffix, it would look like the old worker reconnecting.
  */
 function uniqueName(worker: string): string {
   const bytes = Buffer.from(`${worker}/${randomBytes(3).toString('hex')}`);
@@ -130,7 +130,8 @@ export function batchSettings(handler: unknown, options: PlainBatchOptions): Run
   }
   const concurrency = optionalInteger(options.concurrency, '/concurrency', 1, LEASE_TASKS) ?? 1;
   return {
-    // Caps the slots at an `isolated` handler's pool size. Otherwise tasks would wait while their time-outs run.
+    // Caps `concurrency` at the pool size of an `isolated` handler. Otherwise tasks would wait for a free thread while
+    // their time-outs run.
     concurrency: Math.min(concurrency, (handler as { readonly poolSize?: number }).poolSize ?? concurrency),
     size: optionalInteger(options.size, '/size', 1, LEASE_TASKS) ?? 100,
     waitMs: optionalInteger(options.waitMs, '/waitMs', 0, WAIT_MS) ?? 50,

@@ -55,7 +55,8 @@ export class Subscriber<K extends Task = Task> extends Drainable implements Asyn
   readonly #settlements: Settlements;
   readonly #presence: Presence | null;
   /**
-   * The slots of each `run` and `runBatch`. They stay in this set during a drain, for `Slots.serveAwaited`.
+   * The handler loops of each `run` and `runBatch`. They stay in this set during a drain, because they may still have
+   * to run tasks whose results other handlers await (`Slots.serveAwaited`).
    */
   readonly #runs = new Set<Slots>();
   /** The number of active runs and iterators. The subscriber leases tasks only while there is one. */
@@ -271,8 +272,11 @@ export class Subscriber<K extends Task = Task> extends Drainable implements Asyn
   }
 
   /**
-   * Keeps the presence connection open while the worker holds or wants tasks. A task can outlive its iterator. During a
-   * drain, a run may still lease a task for any running handler of the client (`Slots.serveAwaited`).
+   * Opens or closes the connection that shows the server that this worker is alive (`presence.ts`). It stays open
+   * while:
+   * - a run or an iterator is active,
+   * - a task is unsettled, even if its iterator has ended, or
+   * - a draining run may still lease a task whose result a running handler awaits (`Slots.serveAwaited`).
    */
   #updatePresence(): void {
     if (this.#presence === null) return;

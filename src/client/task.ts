@@ -100,10 +100,14 @@ type Returned<T> = Optional<T> | Promise<Optional<T>>;
 export type Handler<K extends Task> = (task: K) => Returned<TaskResult<K> | Error>;
 
 /**
- * Works on several tasks. It returns nothing if all are complete, or an array with an outcome for each task in the
- * same order: an `Error` fails that task, and any other value is its result. When it throws or returns one Error,
- * all have failed. A task that the handler has settled itself keeps that outcome. Promises in the array are awaited. A
- * rejected entry of `Promise.allSettled` fails its task. To store a result of that shape, call `task.success`.
+ * Works on several tasks. The handler reports their outcomes in one of three ways:
+ * - It returns nothing: all tasks are complete.
+ * - It throws, or returns one Error: all tasks have failed.
+ * - It returns an array with an outcome for each task, in the same order. An `Error` fails that task, and any other
+ *   value is its result. Promises in the array are awaited.
+ *
+ * A task that the handler has settled itself keeps that outcome. A rejected entry of `Promise.allSettled` fails its
+ * task. To store a result of that shape, call `task.success`.
  *
  * If the handler throws only because the attempt of one task has ended, the other tasks are released, not failed.
  *

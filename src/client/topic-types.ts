@@ -24,7 +24,7 @@ export type Untyped = any;
 /** The topics of a client without types: any payload and any result for any topic. Any typed client fits this. */
 export type AnyTopics = Untyped;
 
-/** The topics of `T`, with `AnyTopics` spelled out. Only `any` makes `1 & T` a supertype of 0. */
+/** `T` itself, or one untyped topic `*` if `T` is `any` (`AnyTopics`). `0 extends 1 & T` is true only for `any`. */
 type Defined<T> = 0 extends 1 & T ? { readonly '*': { readonly payload: Untyped; readonly result: Untyped } } : T;
 export type KeyOf<T> = keyof Defined<T>;
 

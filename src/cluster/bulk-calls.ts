@@ -1,6 +1,6 @@
 /**
- * A bulk call may run for an hour, so a time-out cannot detect a silently dropped connection. Instead, the caller asks
- * the peer at intervals whether the call is still running.
+ * Detects a lost bulk call, such as a purge or a redrive at a peer. The caller asks the peer at intervals whether the
+ * call is still running. A time-out would not help, because a bulk call may run for an hour.
  */
 import { type Environment, whenOver } from '../api/environment.ts';
 import { KNOBS } from '../core/knobs.ts';
@@ -12,8 +12,8 @@ import { LOST } from './peer-client.ts';
  */
 const DENIALS = 2;
 /**
- * A call counts as lost if the peer answers no probe for this long. This covers peers that have withdrawn from the
- * cluster, whose links the link monitor no longer checks.
+ * A call counts as lost if the peer answers no probe for this long. The link monitor detects most such failures, but it
+ * does not ping a peer that has left the cluster.
  */
 const SILENCE_MS = 60_000;
 

@@ -44,9 +44,9 @@ export function enqueueAtOwners(
 }
 
 /**
- * Returns the owner's answer to a retried enqueue, but throws if the owner has refused a task or a replacement. Such a
- * refusal proves nothing, because an earlier try may have stored the payload. For example, the store may have filled up
- * between the tries, or a worker may have leased the task.
+ * Returns the owner's answer to a retried enqueue. Throws if the owner has refused a task or a replacement, because an
+ * earlier try may have stored that payload. For example, the store may have filled up between the tries, or a worker
+ * may have leased the task.
  * @throws QueueError `outcome-unknown`
  */
 function unlessRefused<T extends EnqueueResult | readonly EnqueueResult[]>(answer: Promise<T> | null) {

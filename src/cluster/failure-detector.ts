@@ -23,8 +23,8 @@ const PROBE_MS = 50;
 /** The upper limit of `leaseTimeoutMs`. It allows for two commits and some reads on a very slow store. */
 const MAX_LEASE_TIMEOUT_MS = 8_000;
 /**
- * How long a peer's slowest lease call determines `leaseTimeoutMs`. If only the latest call counted, one fast call
- * would shorten the time-out, and the next slow call would fail (Q8).
+ * How long the detector remembers a peer's slowest lease call, from which it computes `leaseTimeoutMs`. If only the
+ * latest call counted, one fast call would shorten the time-out, and the next slow call would fail (Q8).
  */
 const SLOWEST_KEPT_MS = 60_000;
 
@@ -35,7 +35,10 @@ interface PeerState {
   isRefusing: boolean;
   /** Whether pings to the peer were failing when the detector last saw a new heartbeat from it. */
   isUnreachable: boolean;
-  /** The ids of the API keys whose lease calls have timed out since the peer's last heartbeat. Null: no key. */
+  /**
+   * The ids of the API keys whose lease calls got no answer since the peer's last heartbeat. Null stands for calls
+   * without a key.
+   */
   readonly suspectedBy: Set<string | null>;
   /** The latency of the slowest recent lease call that returned tasks or failed, and when that call ended. */
   leaseLatencyMs: number;
@@ -71,9 +74,9 @@ export class FailureDetector {
   }
 
   /**
-   * Marks a peer as suspect for one API key, after a lease call of that key failed. That key's lease calls skip the
-   * peer until it sends a heartbeat and answers pings. Other keys still ask it, because the key's own load may have
-   * caused the time-out (Q10).
+   * Makes one API key's lease calls skip a peer, after one of them got no answer. They skip it until it sends a
+   * heartbeat and answers pings. Other keys still ask the peer, because this key's own load may have caused the
+   * time-out (Q10).
    */
   suspect(name: string, key: KeyShare | null, waitedMs: number): void {
     const state = this.#states.get(name);
@@ -142,8 +145,9 @@ export class FailureDetector {
   }
 
   /**
-   * Aborts the RPCs to peers that are no longer alive. A peer that answered until now has probably stopped gracefully,
-   * and first gets `PEER_TIMEOUT_MS` to deliver its last answers. They may hold leases that it can no longer release.
+   * Aborts the RPCs to peers that are no longer alive. If a peer was reachable until now, the abort waits for
+   * `PEER_TIMEOUT_MS`. That peer has probably stopped gracefully, and its last answers may still be in transit. They
+   * may contain leased tasks, which the peer can no longer release.
    */
   #disconnectGone(aliveBefore: readonly Server[]): void {
     const now = this.#env.monotonic();

@@ -1,6 +1,9 @@
 /**
- * A greeting tests both directions of a link: a joining server calls a peer, and that peer calls back. A member is a
- * live server that has announced its address. A candidate may join when it has greeted all members.
+ * The greeter decides whether this server may join the cluster. It sends *greetings*: it calls a peer, and that peer
+ * calls back. This tests the connection in both directions.
+ *
+ * A *member* is a live server that has announced its address. A *candidate* is a server that tries to join. A candidate
+ * may join when it has greeted all members.
  *
  * An unreachable member must not keep all other servers out, for example after they restart. So a candidate that fails
  * to greet some members holds a vote. A peer votes yes if it answers the greeting, and has failed to greet the same
@@ -8,7 +11,7 @@
  * - every member that it has greeted, and
  * - a majority of all members and candidates, counting itself.
  *
- * After the join, the unreachable members are in the minority, and withdraw.
+ * After the join, the unreachable members are in the minority, and give their shards away.
  */
 import type { Environment } from '../api/environment.ts';
 import { backoffMs } from '../core/backoff.ts';
@@ -20,18 +23,18 @@ import { type Peer, type Peers, PeerUnreachableError, SLOW_PEER_MS } from './pee
 type Reply = readonly string[] | null;
 
 /**
- * How long `answer` tells joining servers that this server failed to greet a member. It covers about two attempts to
- * join. While the link to that member is cut, `answer` keeps reporting the failure.
+ * How long this server reports a failed greeting to other joining servers (`answer`). This is about the time of two
+ * attempts to join. The report continues beyond this time while the link to the unreachable server is cut.
  */
 const MISSED_MS = 30_000;
 /**
- * A server that has joined by majority vote does not withdraw (give its shards away) for this long, despite cut links.
- * The other voters need that time to join, and the unreachable servers to notice that they are cut off.
+ * The grace period after a join by majority vote. During it, the server keeps its shards despite cut links. The other
+ * voters need that time to join, and the unreachable servers need it to notice that they are cut off.
  */
 const SETTLING_MS = 25_000;
 /**
- * The back-off between joins for a server that can greet no member, and joins only because a majority agrees. Without
- * it, a partial network failure could make the server join and withdraw in a tight loop.
+ * The back-off between two joins by majority vote. It applies only if this server can reach none of the joined servers.
+ * Without it, a partial network failure could make the server join and leave in a tight loop.
  */
 const MAJORITY_BACKOFF = { backoffMs: 60_000, maxBackoffMs: 900_000 };
 const NO_JOINS = { count: 0, at: Number.NEGATIVE_INFINITY, notBefore: Number.NEGATIVE_INFINITY };
@@ -44,8 +47,8 @@ export class Greeter {
   #missed: readonly string[] = [];
   #missedAt = 0;
   /**
-   * Counts how often this server has joined although it could not greet all members. Greeting them all resets it. `at`
-   * is the time of the latest such join, and `notBefore` is the end of the back-off after it.
+   * This server's joins by majority vote, since it last greeted all members successfully. `at` is the time of the
+   * latest such join. `notBefore` is the end of the back-off after it.
    */
   #majorityJoins = NO_JOINS;
 
@@ -85,7 +88,7 @@ export class Greeter {
     this.#majorityJoins = { count, at, notBefore: at + backoffMs(count, MAJORITY_BACKOFF, this.#env.random()) };
   }
 
-  /** Whether this server must not withdraw yet, because a majority let it join less than `SETTLING_MS` ago. */
+  /** Whether this server has joined by majority vote less than `SETTLING_MS` ago. It then keeps its shards. */
   get isSettling(): boolean {
     return this.#env.monotonic() < this.#majorityJoins.at + SETTLING_MS;
   }

@@ -28,7 +28,7 @@ interface Pool {
   destroy(): Promise<void>;
 }
 
-/** The connection pools of one peer, its TLS diagnostics, and the usage that decides its eviction. */
+/** The transport's state for one peer. The transport evicts it after `IDLE_PEER_MS` without an RPC. */
 interface PeerState {
   /** The connection pools, by method. */
   readonly pools: Map<string, Pool>;
@@ -103,8 +103,8 @@ export class HttpPeerTransport implements PeerTransport {
   }
 
   /**
-   * Adds a peer, and evicts the idle ones (Q10). Each process has a new name, and a short program can come and go
-   * without the failure detector ever seeing it.
+   * Adds a peer, and evicts the idle ones (Q10). Otherwise `#peers` would grow for ever, because each process has a new
+   * name. The failure detector cannot do this clean-up, because it may never see a short-lived process.
    */
   #add(name: string): PeerState {
     const now = performance.now();
@@ -135,9 +135,9 @@ export class HttpPeerTransport implements PeerTransport {
       headersTimeout: 0,
       bodyTimeout: 0,
     };
-    // Long polls get an unbounded pool, because one API key could fill a bounded pool and block all other keys. The
-    // limit on client requests already caps their number. `KNOBS.idleSelections` caps the polls for ready tasks that
-    // stay open between lease calls.
+    // Long polls get an unbounded pool, because one API key could fill a bounded pool and block all other keys. Two
+    // other limits cap their number. The limit on client requests caps the polls of running calls.
+    // `KNOBS.idleSelections` caps the polls that stay open between lease calls.
     const isLongPoll = isPeerMethod(method) && PEER_METHODS[method].waits !== undefined;
     const pool = isLongPoll ? unboundedPool(origin, options) : boundedPool(options);
     pools.set(key, pool);

@@ -1,7 +1,10 @@
 /**
- * The lease fan-out collects tasks from the owners of the requested topics. Each call begins at the next owner, so
- * workers drain all owners evenly. If no owner has a task, the call watches them all, and leases again when one reports
- * a ready task. A call that may wait skips the owners that report no task (`ready-task-watch.ts`).
+ * The lease fan-out collects tasks from the owners of the requested topics. Lease calls take turns in which owner they
+ * ask first, so workers drain all owners evenly.
+ *
+ * If no owner has a task, the call waits on a *watch* at each peer: a long poll that returns when the peer has ready
+ * tasks (`ready-task-watch.ts`). Then the call leases again. A call that may wait skips each peer whose watch is still
+ * pending.
  *
  * If an owner fails or hangs, the call returns the tasks that it has already leased from others. Failing the call would
  * cost those tasks an attempt that no worker saw.
@@ -25,7 +28,7 @@ export interface Source extends WatchedPeer {
   lease(request: LeaseRequest): Promise<readonly LeasedTask[]>;
   /** The number of ready tasks in each tier. An empty list: the server has none, or the call has failed. */
   readyNow(request: LeaseRequest): Promise<readonly number[]>;
-  /** The peer's highest ready tier, if it is known to have enough tasks to fill a call (`Watch.backlogTier`). */
+  /** The peer's highest tier with ready tasks. Set only if that tier is known to have enough tasks to fill a call. */
   readonly backlogTier?: number | null;
 }
 
@@ -39,15 +42,15 @@ export interface LeaseHere {
   /** Leases from this server's engine. `interrupt` ends the wait early. */
   lease(request: LeaseRequest, interrupt?: AbortSignal): Promise<readonly LeasedTask[]>;
   ready(request: LeaseRequest): Promise<readonly number[]>;
-  /** See `EngineQueue.listAsWaiting`. */
+  /** Shows the call in the list of workers while it waits only for peers. @returns a function that removes it */
   listAsWaiting(request: LeaseRequest): () => void;
   /** Releases leases at their owners. See `releaseUndelivered`. */
   release(leaseIds: readonly string[]): Promise<void>;
 }
 
 /**
- * A call that waits at least this long relies on the watches (long polls at peers) to report tasks. A call with a
- * shorter wait asks all peers before it returns empty, because a report can be some hundred milliseconds late.
+ * A call that waits at least this long relies on the long polls at peers to report ready tasks. Such a report can be a
+ * few hundred milliseconds late. So a call with a shorter wait asks all peers before it returns empty.
  */
 const TRUSTED_WAIT_MS = 1_000;
 /** A call that already has tasks spends at most this fraction of their lease time on asking further servers. */
@@ -66,13 +69,13 @@ type Ring = readonly (Source | null)[];
 /** One pass of a lease call over the servers that may have tasks for it. */
 interface Round {
   /**
-   * Whether the worker has left, or this server is stopping. The round then asks no further server. It would have to
-   * release those tasks, and a release that comes too late costs each an attempt.
+   * Whether the worker has left, or this server is stopping. The call then asks no further server, because it would
+   * have to release those tasks again. A release that comes too late costs each task an attempt.
    */
   isOver(): boolean;
   /** Identifies the call's topics and priorities. Calls with the same value share an entry in `#rotations`. */
   readonly selection: string;
-  /** The tier that a call with `order: 'priority'` is leasing from. Servers take turns separately per tier (Q8). */
+  /** The tier that a call with `order: 'priority'` is leasing from. Each tier has its own rotation of servers (Q8). */
   tier?: number;
   readonly tasks: LeasedTask[];
   /** The errors of the servers that have failed in this pass, by server name. */
@@ -92,11 +95,14 @@ export class LeaseFanOut {
   readonly #selections: Selections;
   /** Each function wakes one waiting call. */
   readonly #waiting = new Set<() => void>();
-  /** The lease calls, and the late answers and releases that they have left behind. */
+  /**
+   * The work that `untilIdle` waits for: lease calls, peers' answers that come too late for their call, and releases.
+   */
   readonly #running = new InFlight();
   /**
-   * The index of the server to ask first, for each selection (a request's topics and priorities). One shared index
-   * would be unfair: with two servers and calls A, B, A, B, selection A would always begin at the same server.
+   * The index of the server to ask first, for each combination of topics and priorities. One shared index would be
+   * unfair. With two servers and alternating calls for topics A and B, the calls for A would always begin at the same
+   * server.
    */
   readonly #rotations = new LRUCache<string, number>({
     maxSize: KNOBS.rotationBytes,
@@ -104,11 +110,11 @@ export class LeaseFanOut {
   });
 
   #newRotations = 0;
-  /** Counts the calls of `changed`, so that a lease call can detect a change of owners during its round. */
+  /** Counts the calls of `changed`. A lease call compares this value to detect a change of owners while it runs. */
   #changes = 0;
   /**
-   * The total heap size of the tasks that lease calls hold while they wait for more tasks from another server. Above a
-   * limit, `#takeFrom` makes a call with large tasks answer at once (Q10).
+   * The total heap size of the tasks that lease calls hold while they ask another server for more. Above
+   * `KNOBS.decodingBytes`, a call that holds large tasks asks no further server (Q10).
    */
   #heldBytes = 0;
 
@@ -131,9 +137,9 @@ export class LeaseFanOut {
     try {
       return await this.#running.track(this.#lease(request, selection, isStopped));
     } finally {
-      // A watch is a long poll that tells whether a peer has ready tasks. With several owners, the watches stay open,
-      // so the next call can skip peers without tasks. With one owner, the watch closes, because a new task could wake
-      // the idle watch instead of a waiting worker.
+      // Keeps the long polls at peers open only if the topics have several owners. The next call can then skip peers
+      // without tasks. With one owner, an open poll would do harm: a new task could wake it instead of a waiting
+      // worker.
       const hasManyOwners = !isStopped() && selection.isWatched && countOf(this.#sourcesOf(request)) > 1;
       this.#selections.leave(selection, hasManyOwners);
     }
@@ -148,15 +154,16 @@ export class LeaseFanOut {
     const { signal, waitMs = 0, precedesWait = false, ...immediate } = request;
     const startedAt = this.#env.monotonic();
     const isOver = () => signal?.aborted || isStopped();
-    // Gives prefetch-only calls (`ahead` >= `max`) their own entry in `#rotations`. With a shared entry, server A
-    // could get all normal calls, and B only prefetches. B's topics that forbid prefetching would then starve.
+    // Prefetch-only calls get their own entry in `#rotations`. With a shared entry, server A could get all normal
+    // calls, and server B only prefetches. B's topics that forbid prefetching would then starve.
     const key = isPrefetchOnly(request) ? `${selection.key} ahead` : selection.key;
     for (;;) {
       const [{ isHere, others }, changes] = [this.#sourcesOf(request), this.#changes];
-      // A watch can report a peer's new task late. So before a call returns empty, it asks all peers directly, unless:
+      // The long poll at a peer can report a new task late. So a call asks all peers directly before it returns empty.
+      // It skips this step in two cases:
       // - The call waits long enough to get a late report.
-      // - A long poll follows (`precedesWait`) and will get the report. This needs several owners, because only then do
-      //   the watches stay open between calls.
+      // - The worker's long poll follows this call (`precedesWait`), and will get the report. This needs several
+      //   owners, because only then do the polls at peers stay open between calls.
       const trustsReports = waitMs >= TRUSTED_WAIT_MS || (precedesWait && countOf({ isHere, others }) > 1);
       const asksAll = !trustsReports && this.#env.monotonic() - startedAt >= waitMs;
       const asked = asksAll ? others : others.map((source) => unlessQuiet(source, selection.watchAt(source)));
@@ -184,8 +191,8 @@ export class LeaseFanOut {
       // After an error, the wait is short, so that the next round retries the failed sources.
       const ms = errors.size > 0 ? Math.min(leftMs, PEER_TIMEOUT_MS) : leftMs;
       const tasks = await this.#wait(healthy, selection, { ...immediate, waitMs: ms }, signal);
-      // Returns even without tasks if the call was aborted or this server is stopping (`isOver`). A stopping server
-      // must not lease again, because it could exit before the worker gets the tasks.
+      // An aborted call, or a call on a stopping server (`isOver`), returns even without tasks. A stopping server must
+      // not lease again, because it could exit before the worker gets the tasks.
       if (tasks.length > 0 || leftMs === 0 || isOver()) return tasks;
     }
   }
@@ -207,8 +214,8 @@ export class LeaseFanOut {
     let order = this.#rotate(round, sources);
     while (order.length > 0 && !(await this.#takeFrom(round, order[0]!, request))) {
       const rest = order.slice(1);
-      // While the call has no task, advances the rotation past each server that it asks. Otherwise a server that
-      // follows empty servers would get their turns as well as its own.
+      // Until the call has a task, each server that it asks uses up its turn in the rotation. Otherwise the server
+      // after an empty server would get that server's turn as well as its own.
       const unasked = sources.map((source) => rest.find((other) => other === source) ?? null);
       order = round.tasks.length > 0 ? rest : this.#rotate(round, unasked);
     }
@@ -247,12 +254,13 @@ export class LeaseFanOut {
         if (await this.#takeFrom(round, source, fromTier)) return;
         if (round.tasks.length > before) leasedFrom.add(source);
       }
-      // A server may give fewer tasks than it counted: it withholds a task that is too large or must not be prefetched.
-      // The call then stops, so that lower tiers do not overtake the withheld tasks.
-      // Exception: the call goes on if it has no task yet and is not a pure prefetch.
+      // Stops if the servers gave fewer tasks than they had counted, so that lower tiers do not overtake the rest. A
+      // server withholds a task that is too large or must not be prefetched. A call without any task goes on, unless it
+      // only prefetches.
       if (round.tasks.length < expected && (round.tasks.length > 0 || isPrefetchOnly(request))) return;
-      // A server stops counting at `max` tasks. If one stopped in this tier, its lower tiers are unknown, and going on
-      // could break the priority order. So the call returns its tasks. If it has none, it counts the lower tiers anew.
+      // A server stops counting at `max` tasks. If a server stopped in this tier, its counts of the lower tiers are
+      // missing. Going on could then break the priority order. So the call returns its tasks, or counts the lower tiers
+      // again if it has none.
       if (!cutOffAt.includes(tier)) continue;
       const priorities = (request.priorities ?? ALL_TIERS).filter((other) => other < tier);
       if (round.tasks.length > 0 || priorities.length === 0) return;
@@ -372,8 +380,8 @@ const rotationOf = ({ selection, tier }: Round): string => `${selection}${tier ?
 const countOf = ({ isHere, others }: Sources): number => Number(isHere) + others.length;
 
 /**
- * Returns null if the peer has no ready task, according to `watch` (a long poll at that peer). Otherwise wraps
- * `source`, so that the peer's answers update the watch.
+ * Returns null if the peer has no ready task, as its pending long poll (`watch`) shows. Otherwise returns a wrapper of
+ * `source` that passes the peer's answers on to `watch`.
  */
 function unlessQuiet(source: Source, watch: Watch): Source | null {
   if (watch.isQuiet) return null;

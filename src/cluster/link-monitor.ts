@@ -20,17 +20,17 @@ const CUT_MS = 8_000;
 /** The minimum number of failed pings for a cut. A pause of this server alone can make one or two fail. */
 const CUT_PINGS = 3;
 /**
- * After a link between two servers has failed for this long, the server whose name sorts last gives its shards away. It
- * does so even if it reaches a majority of the servers.
+ * The time after which a cut between two servers forces one of them to give its shards away. The server whose name
+ * sorts last does so, even if it reaches a majority of the servers.
  */
 const STALEMATE_MS = 20_000;
 
 interface Link {
   readonly peer: Peer;
   isPinging: boolean;
-  /** When the peer last answered an RPC. Null: not since the end of the last ping. */
+  /** When the peer last answered an RPC. Null: it has not answered since the last ping ended. */
   answeredAt: number | null;
-  /** The peer answered no RPC between the ends of the last two pings. */
+  /** Whether the peer answered no RPC at all during the last ping interval. */
   isUnreachable: boolean;
   /** The peer's last answer to a ping said that it cannot reach this server. */
   isOneWay: boolean;
@@ -94,8 +94,8 @@ export class LinkMonitor {
   }
 
   /**
-   * Whether this server reaches less than half of all servers. In a tie, the half with the lowest server name is the
-   * majority.
+   * Whether this server reaches less than half of all servers. In a tie, the half that contains the first server by
+   * name counts as the majority.
    */
   get isInMinority(): boolean {
     const names = [this.#self, ...this.#links.keys()].sort();
@@ -104,9 +104,11 @@ export class LinkMonitor {
   }
 
   /**
-   * Whether this server must give its shards away, so that the remaining owners can all reach each other. It must if it
-   * is in a minority, or after a stalemate of `STALEMATE_MS`.
-   * A stalemate: A and B cannot reach each other, but both reach C. B withdraws, because its name sorts after A's.
+   * Whether this server must give its shards away, so that the remaining owners can all reach each other. It must in
+   * two cases:
+   * - It is in a minority.
+   * - Its link to a server whose name sorts earlier has failed for `STALEMATE_MS`. For example, A and B cannot reach
+   *   each other, but both reach C. Neither is in a minority, so B gives its shards away.
    */
   get mustWithdraw(): boolean {
     const yields = ({ peer, isCut, workedAt }: Link): boolean =>

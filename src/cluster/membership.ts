@@ -49,7 +49,10 @@ export class Membership {
   /** Null: the server has not reached the database yet. */
   session: Session | null = null;
   isStopped = false;
-  /** Whether `stop` is waiting for running lease calls. Their releases may still wait for an owner. */
+  /**
+   * Whether `stop` is waiting for running lease calls. Meanwhile the router still retries settlements, so that those
+   * calls can release undelivered tasks.
+   */
   isDraining = false;
   /** How often this server has seen the owners of shards change. */
   ownerChanges = 0;
@@ -241,9 +244,9 @@ export class Membership {
   async #leave(graceMs = PEER_TIMEOUT_MS): Promise<void> {
     const { keyspace, queue, members, store } = this.joined;
     members.stop();
-    // Aborts all RPCs if the engine is slow to stop. The engine may be waiting for a dead peer, and nothing detects
-    // dead peers after `members.stop()`. After an abort, `notifyPeers` below has no effect. The peers then find the
-    // free shards at their next poll.
+    // Aborts all RPCs if the engine is slow to stop. The engine may be waiting for a dead peer, and the failure
+    // detector no longer runs. The abort also disables `notifyPeers` below, so the peers find the free shards only at
+    // their next poll.
     const cancel = this.env.timer(Math.max(0, graceMs), () => {
       if (queue.isBusy) this.peers.close().catch(() => {});
     });

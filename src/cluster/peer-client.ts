@@ -14,8 +14,8 @@ export const PEER_TIMEOUT_MS = 2_000;
 export const SLOW_PEER_MS = 6_000;
 
 /**
- * A peer's answer above this size is parsed only in a time slice of the call's API key, so that one key cannot take all
- * CPU time (Q10).
+ * A peer's answer above this size waits for its API key's next CPU time slice before it is parsed. So one key cannot
+ * take all CPU time (Q10).
  */
 const SMALL_ANSWER_BYTES = 8 * 1024;
 
@@ -35,8 +35,8 @@ export class PeerUnreachableError extends Error {
 export const LOST = new Error('the answer is lost');
 
 /**
- * The fields of a server that an RPC needs. `term` is the highest version of the server's rows in the table `shard`.
- * The server uses it to refuse a write that arrives late (`write-fence.ts`).
+ * The fields of a peer that an RPC needs. `term` is the highest row version of the peer's shards, as the caller knows
+ * it. The peer refuses a write if it has regained a shard since that version (`write-fence.ts`).
  */
 export type Peer = Pick<Server, 'name' | 'address' | 'secret'> & { readonly term?: number };
 
@@ -140,9 +140,7 @@ export class Peers {
     throw new QueueError(code as ErrorCode, detail, errors);
   }
 
-  /**
-   * Aborts all RPCs to a dead or unreachable peer. A frozen process would otherwise hold them until their time-outs.
-   */
+  /** Aborts all RPCs to a dead or unreachable peer. Otherwise calls to a frozen peer would wait for their time-outs. */
   disconnect(name: string): void {
     this.#transport.disconnect(name);
   }

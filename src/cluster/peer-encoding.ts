@@ -41,7 +41,10 @@ export function toWire(value: unknown): Uint8Array {
   const extras: Extra[] = [];
   const path: (string | number)[] = [];
   const ancestors = new Set<unknown>();
-  /** Moves values that JSON cannot hold to `extras`, and leaves null. Copies only the arrays and objects it changes. */
+  /**
+   * Replaces each value that JSON cannot hold with null, and adds it to `extras`. The input is never modified: a
+   * changed array or object is copied.
+   */
   const strip = (value: unknown): unknown => {
     if (value === null || typeof value === 'string' || typeof value === 'boolean' || Number.isFinite(value))
       return value;

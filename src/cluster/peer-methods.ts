@@ -56,7 +56,10 @@ export const isWrite = (name: string): boolean => isPeerMethod(name) && PEER_MET
 /** Whether an RPC is an operation that only reads. Its answer can be dropped without harm. */
 export const isQuery = (name: string): boolean => isPeerMethod(name) && PEER_METHODS[name].writes === false;
 
-/** The method that an RPC runs. The RPC `share` is a wrapper (`Router.share`): its first argument is the method. */
+/**
+ * Returns the engine method that an RPC runs. That is the RPC's own name, except for the wrapper RPC `share`
+ * (`Router.share`), which names the method in its first argument.
+ */
 export const targetOf = (method: string, args: readonly unknown[]): string =>
   method === 'share' ? String(args[0]) : method;
 

@@ -1,7 +1,7 @@
 /**
  * Divides one connection pool among API keys (Q10). A key may hold a fraction (`share`) of the connections that other
- * keys are not using, as with the budgets of the HTTP server. Its further calls wait in a separate queue, so they delay
- * no other key.
+ * keys are not using. The HTTP server divides its budgets by the same rule. Calls beyond that share wait in the key's
+ * own queue, so they delay no other key.
  */
 import type { KeyShare } from '../api/queue.ts';
 import { roomInShare } from '../core/quota.ts';

@@ -78,9 +78,9 @@ export function prefixCalls(self: Membership, router: Router): PrefixCalls {
 
     async drained(prefix, options) {
       if (!(await router.each('drained', [prefix, options])).every(Boolean)) return false;
-      // Confirms the result, because a task's handler may have enqueued a task on a server that had already answered.
-      // One read of all servers has the same race, so this reads the counts twice. If a task ends between the reads,
-      // `done` or `dead` differs.
+      // Confirms the result, because a handler may have enqueued a task on a server that had already answered. A single
+      // read of all servers could miss a task in the same way. So this reads the counts twice, and checks that no task
+      // has ended in between.
       const [first, second] = [await topic(prefix), await topic(prefix)];
       return (
         isEmpty(first) && isEmpty(second) && first.done === second.done && first.counts.dead === second.counts.dead

@@ -37,15 +37,16 @@ export class Watch {
   readonly #closing = new AbortController();
   /** When the pending long poll began, by the monotonic clock. Null: the watch is idle. */
   #askedAt: number | null = null;
-  /**
-   * The number of tasks that the peer has reported, minus those that this server has leased since. Infinity: unknown.
-   */
+  /** An estimate of the peer's ready tasks: its last report, minus the tasks leased since. Infinity: unknown. */
   #reported = Number.POSITIVE_INFINITY;
-  /** The peer's highest ready tier, if it had enough tasks to fill the last call with `order: 'priority'`. */
+  /**
+   * The peer's highest tier with ready tasks, as the last call with `order: 'priority'` found it. Null: unknown, or
+   * that tier had too few tasks to fill the call.
+   */
   #backlogTier: number | null = null;
   /**
-   * A second watch, which detects new tasks in tiers above `#backlogTier`. `noteBacklog` starts it once the peer's
-   * highest ready tier is stable: the same in two calls in a row.
+   * A second long poll, which detects new tasks in the tiers above `#backlogTier`. `noteBacklog` starts it when two
+   * calls in a row find the same highest tier.
    */
   #above: Watch | null = null;
   #failures = 0;
@@ -58,16 +59,16 @@ export class Watch {
   }
 
   /**
-   * Whether the peer has no ready task. An unanswered long poll shows that, unless it is overdue: its connection may
-   * then be dead.
+   * Whether the peer has no ready task, because a long poll is pending there. An overdue poll does not count, because
+   * its connection may be dead.
    */
   get isQuiet(): boolean {
     return this.#askedAt !== null && this.#env.monotonic() - this.#askedAt < overdueMs();
   }
 
   /**
-   * The peer's highest ready tier, if that tier has recently had enough tasks to fill a lease call, and no higher tier
-   * has got a task since. Null: unknown, so ask the peer.
+   * The peer's highest tier with ready tasks, if it is known without an RPC. It is known if the tier recently had
+   * enough tasks to fill a lease call, and no higher tier has got a task since. Null: the caller must ask the peer.
    */
   get backlogTier(): number | null {
     const tier = this.#backlogTier;
@@ -87,8 +88,8 @@ export class Watch {
     }
     const priorities = tier === null ? [] : this.#tiersAbove(tier);
     if (priorities.length === 0 || this.#closing.signal.aborted) return;
-    // The watch on the higher tiers must not renew its long poll after a time-out, hence `isInUse: false`. The next
-    // `noteBacklog` polls again.
+    // `isInUse: false` keeps the poll on the higher tiers from renewing itself after a time-out. Only the next
+    // `noteBacklog` renews it.
     this.#above ??= new Watch(
       this.#env,
       { filter: { ...this.#selection.filter, priorities }, isInUse: false },
@@ -157,7 +158,10 @@ export class Watch {
   }
 }
 
-/** The watches (long polls at peers) that lease calls with the same topics, priorities, order and API key share. */
+/**
+ * The shared state of all lease calls with the same topics, priorities, order and API key. It holds one watch (a long
+ * poll for ready tasks) for each peer.
+ */
 export class Selection {
   readonly key: string;
   readonly filter: Filter;
@@ -196,7 +200,7 @@ export class Selection {
   }
 }
 
-/** Caches a `Selection` for each lease filter: all that calls are using, and the most recently used idle ones. */
+/** A cache with one `Selection` for each lease filter. It keeps all entries in use, and evicts idle ones by LRU. */
 export class Selections {
   readonly #env: Env;
   readonly #all = new Map<string, Selection>();
@@ -222,7 +226,10 @@ export class Selections {
     return selection;
   }
 
-  /** Unregisters a call. @param isKept whether the watches stay open after the last call, for the worker's next call */
+  /**
+   * Unregisters a call.
+   * @param isKept whether to keep the long polls at peers open after the last call, so that the next call can use them
+   */
   leave(selection: Selection, isKept: boolean): void {
     selection.usedAt = this.#env.monotonic();
     if (--selection.calls > 0) return;

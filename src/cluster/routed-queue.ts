@@ -41,8 +41,9 @@ import { watchLeasesAtOwners } from './watch-leases-at-owners.ts';
 /** The placeholder owner name for a shard without a live owner. */
 const NOBODY = 'nobody';
 /**
- * After shards have had no owner for this long, settlements for them fail at once instead of waiting. A worker batches
- * the settlements of all its topics, so a long wait would let its leases in healthy topics run out.
+ * How long settlements wait for a shard without an owner. Once shards have been ownerless for longer, their settlements
+ * fail at once. A worker sends the settlements of all its topics in one batch, so a long wait would let its leases in
+ * healthy topics run out.
  */
 const SETTLE_WAIT_MS = 5_000;
 
@@ -127,9 +128,9 @@ export class RoutedQueue extends QueueBase implements TaskFlow {
 
   async lease(request: LeaseRequest = {}): Promise<readonly LeasedTask[]> {
     const tasks = await traceLease(() => this.#leasing.lease(copyInput(request), () => this.#self.isStopped));
-    // Releases the tasks if the worker has aborted the call. During shutdown, the abort may come from this server,
-    // whose worker is still connected. The call then returns the tasks. The HTTP server releases them if the worker has
-    // left.
+    // Releases the tasks if the call was aborted, except during shutdown. Then this server may have aborted the call
+    // itself, while the worker is still connected. If the worker has left after all, the HTTP server releases the
+    // tasks.
     if (tasks.length > 0 && request.signal?.aborted && !this.#self.isStopped) {
       await this.releaseUndelivered(tasks.map(({ leaseId }) => leaseId));
       return [];

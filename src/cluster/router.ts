@@ -104,10 +104,10 @@ export class Router {
   }
 
   /**
-   * Runs a bulk call at each owner, for its shards. If an owner fails, the router retries only that owner's shards. So
-   * healthy owners do not repeat a redrive, discard or purge.
+   * Runs a bulk call, such as a redrive or a purge, at each owner for that owner's shards. If an owner fails, the
+   * router retries only its shards, so healthy owners do not repeat their work.
    * @param next returns the arguments for the next owner, or null to stop. `isPartial` is true if an owner has failed
-   * on a quarantined topic. `answers` then omits that owner's changes
+   *   on a quarantined topic. `answers` then omits that owner's changes
    * @param order use `parallel` only for a repeatable call whose arguments do not depend on earlier answers
    * @throws QueueError `topic-damaged` if an owner fails on a quarantined topic. The other owners run the call first
    * @throws QueueError `outcome-unknown` if the call fails after an owner has made changes
@@ -186,8 +186,8 @@ export class Router {
   ): Promise<T> {
     const { env } = this.#self;
     let mayHaveWritten = false;
-    // After an unanswered write, reports a refusal of the retry as `outcome-unknown`, because the write may have
-    // applied. That write may even have caused the refusal, for example `settings-conflict`.
+    // If an earlier write got no answer, `fail` turns a QueueError into `outcome-unknown`, because that write may have
+    // applied. It may even have caused the error, for example `settings-conflict`.
     const fail = (error: unknown) =>
       Promise.reject(mayHaveWritten && error instanceof QueueError ? partlyDone(error) : error);
     const isLong = PEER_METHODS[method].bulk || PEER_METHODS[method].waits !== undefined;
@@ -208,9 +208,9 @@ export class Router {
       if (isLong && swapSignal(method, args)[1]?.reason === UNWANTED) throw UNWANTED;
       const mayRetry = !this.#self.isStopped || (method === 'settle' && this.#self.isDraining);
       if (!mayRetry) return fail(new QueueError('shutting-down'));
-      // Gives up when one outage has lasted `ownerWaitMs`. A long poll or bulk call can meet several outages, so each
-      // new outage restarts the clock. An outage is new if this attempt seems to have reached a working owner: it began
-      // after a change of owners, and ran longer than `PEER_TIMEOUT_MS`.
+      // Gives up when one outage has lasted `ownerWaitMs`. A long poll or bulk call can meet several outages, and each
+      // restarts the clock. A failure counts as a new outage if the attempt probably reached a working owner first.
+      // That is assumed if it began after a change of owners, and ran longer than `PEER_TIMEOUT_MS`.
       const wasServed = isLong && env.monotonic() - startedAt > PEER_TIMEOUT_MS;
       if (outage === null || (wasServed && ownerChanges > outage.ownerChanges))
         outage = { since: env.monotonic(), ownerChanges };
@@ -293,8 +293,8 @@ export class Router {
   }
 
   /**
-   * Finds the servers that a lease call must ask: the owners of its topics, except peers that have recently failed to
-   * answer. A prefix, or `undefined`, selects all owners.
+   * Finds the servers that a lease call must ask: the owners of its topics. Skips peers that have recently failed to
+   * answer. If `topics` is undefined or contains a prefix, all owners qualify.
    */
   sourcesOf(topics: readonly string[] | undefined): Sources {
     const { members, store } = this.#self.joined;

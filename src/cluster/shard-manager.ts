@@ -47,9 +47,13 @@ export interface ShardManagerContext extends ShardMoverContext {
 }
 
 /**
- * A server cycles through `joining`, `joined`, `withdrawing` and `withdrawn`. While `joining`, it writes its address to
- * the database. While `withdrawing`, it clears that address. After a failed write, the server keeps its state and
- * retries, because the write may have applied anyway.
+ * The states of a server in the cluster, in the order in which it cycles through them:
+ * - `joining`: it is writing its address to the database.
+ * - `joined`: its address is stored, so it may own shards.
+ * - `withdrawing`: it is clearing its address, because it is cut off from other servers.
+ * - `withdrawn`: its address is cleared, so it gives its shards away.
+ *
+ * After a failed write, the server keeps its state and retries, because the write may have applied anyway.
  */
 type JoinState = 'new' | 'joining' | 'joined' | 'withdrawing' | 'withdrawn';
 
@@ -68,7 +72,7 @@ export class ShardManager {
   #view: View = { servers: [], unreadable: new Set(), shards: [] };
   /** The servers, live or dead, that the last poll has passed to `detector.observe`. */
   #observed: readonly Server[] = [];
-  /** Each owner's term (the highest row version of its shards in `#view`), by the owner's name. */
+  /** The highest row version among each owner's shards in `#view`, by the owner's name. See `termOf`. */
   readonly #terms = new Map<string | null, number>();
   #address: string | null = null;
   #state: JoinState = 'new';
@@ -77,8 +81,8 @@ export class ShardManager {
   /** When all shards last had a live owner, and this server had loaded its own. */
   #allOwnedAt: number;
   /**
-   * The time since which every poll has found a shard without a live owner. Null: all shards have a live owner. Unlike
-   * `#allOwnedAt`, this includes a shard even if its owner's journal cannot be read.
+   * Since when some shard has been without a live owner. Null: all shards have one. Unlike `#allOwnedAt`, this also
+   * counts the shards whose owner's journal cannot be read.
    */
   #ownerlessSince: number | null = null;
   /** When `#cleanUp` last began, in monotonic time, and the servers that were presumed dead then. */
@@ -160,7 +164,10 @@ export class ShardManager {
     return this.servers.filter(({ name }) => this.#terms.has(name));
   }
 
-  /** A server's term: the highest row version of its shards, as of the last poll (`write-fence.ts`). */
+  /**
+   * Returns the highest row version among a server's shards, as of the last poll. Forwarded writes carry this value, so
+   * that the server can refuse a write that arrives late (`write-fence.ts`).
+   */
   termOf(name: string | null): number {
     return this.#terms.get(name) ?? 0;
   }
@@ -231,8 +238,9 @@ export class ShardManager {
   }
 
   /**
-   * All shards except those whose owner's journal is unreadable. The omitted shards wait until that journal has a
-   * quorum again. They block neither this server's readiness nor the moves of other shards.
+   * All shards except those whose owner's journal is unreadable. Those must wait until a quorum of the journal's
+   * replicas answers again. Leaving them out keeps them from blocking this server's readiness and the moves of other
+   * shards.
    */
   get #availableShards(): readonly Shard[] {
     const { shards, unreadable } = this.#view;
@@ -279,8 +287,8 @@ export class ShardManager {
   }
 
   /**
-   * The clean-up is periodic, but also due at the start, and when a server is newly presumed dead. Otherwise programs
-   * that live only for seconds would pile up their journals.
+   * Whether to delete the journals of former servers now. This is due periodically, at the start, and when another
+   * server is presumed dead. With the period alone, short-lived programs would pile up their journals.
    */
   get #isCleanUpDue(): boolean {
     const { at, dead } = this.#cleaned;
@@ -350,8 +358,8 @@ export class ShardManager {
   }
 
   /**
-   * Whether this server must wait before it rejoins. If network cuts have made all servers withdraw their addresses,
-   * `owners[0]` rejoins first, and the others wait for it.
+   * Whether this server must let another server rejoin first. This applies when network cuts have made all servers
+   * clear their addresses. Then `owners[0]` rejoins first, and the others wait for it.
    */
   get #awaitsFirstJoin(): boolean {
     const [first] = this.owners;
@@ -360,8 +368,9 @@ export class ShardManager {
   }
 
   /**
-   * Tests the links to the peers in both directions (`greeter.ts`). If this server may not join yet, the method stores
-   * its address as a `candidate` and throws. Other joining servers can then ask this server for its vote.
+   * Tests the links to the peers in both directions (`greeter.ts`), and throws if this server may not join yet. Before
+   * it throws, it stores this server's address in the column `candidate`. Other joining servers call that address to
+   * ask for this server's vote.
    */
   async #greet(address: string): Promise<void> {
     const { name, secret } = this;

@@ -25,7 +25,10 @@ export interface ShardMoverContext {
   prepare(): Promise<void>;
   /** Makes the engine load the counts and first timers of these shards, and begin to serve them. */
   enter(shards: readonly number[]): Promise<void>;
-  /** Makes the engine send its pending commit, call `release`, and drop the topics of the released shards. */
+  /**
+   * Makes the engine stop serving shards. It sends its pending commit, calls `release`, and then drops the topics of
+   * the released shards.
+   */
   leave<T>(release: () => T): T;
 }
 
@@ -127,8 +130,8 @@ export class ShardMover {
   }
 
   /**
-   * Gives released shards to a server. Retries until the shard table names the recipient, because no server serves them
-   * until then.
+   * Hands shards that this server has stopped serving over to `recipient`. Retries until the shard table names the
+   * recipient, because no server serves the shards until then.
    * @throws if the tables refuse some of their rows. This server then keeps the shards
    */
   async #give(released: readonly Shard[], recipient: string): Promise<void> {

@@ -30,9 +30,9 @@ export function plan(
   for (const { owner } of shards) if (counts.has(owner!)) counts.set(owner!, counts.get(owner!)! + 1);
   const leastLoaded = () => [...counts].reduce((a, b) => (b[1] < a[1] ? b : a));
   const mostLoaded = () => [...counts].reduce((a, b) => (b[1] > a[1] ? b : a));
-  // While some shards have no live owner, a server that may own shards only takes shards, and gives none away. A server
-  // that may not (for example, after a network cut) skips this branch. So it can give its shards away even while a
-  // failover is stuck.
+  // Failover comes first: while some shards have no live owner, a server takes its part of them, and gives none away. A
+  // server that may not own shards, for example after a network cut, skips this branch. So it can give its shards away
+  // even while a failover is stuck.
   if (free.length > 0 && owners.includes(self)) {
     const mine: Shard[] = [];
     for (const shard of free) {
@@ -47,9 +47,9 @@ export function plan(
   // The loop gives shards away from the end of this list, so shard 0 goes last. Moving shard 0 costs the most, because
   // it also holds the schedules, the API keys and the settings of prefixes.
   const own = shards.filter(({ owner }) => owner === self);
-  // Simulates the moves of all servers, but records only those of this one. If each server planned alone, each would
-  // give a new server half of its shards. The drawback: while one server cannot make its moves, no other makes up for
-  // them, and the shares stay uneven.
+  // Simulates the moves of all servers, but records only this server's moves. If each server ignored the moves of the
+  // others, each would give half of its shards to a new server. The drawback is that the shares stay uneven while one
+  // server cannot make its moves.
   while (own.length > 0) {
     // A server without an address is not in `counts`. It counts as overloaded, and so gives all its shards away.
     const [giver, most] = counts.has(self) ? mostLoaded() : [self, Number.POSITIVE_INFINITY];

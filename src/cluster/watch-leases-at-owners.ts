@@ -1,4 +1,4 @@
-/** Sends a `watchLeases` call to the owners of its leases. A call that waits returns the first owner's answer. */
+/** Sends a `watchLeases` call to the owners of its leases. With `waitMs`, it returns as soon as one owner answers. */
 
 import type { FullArgs, Output } from '../api/operations/index.ts';
 import { checkLeaseIds } from '../api/validate.ts';

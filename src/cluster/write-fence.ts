@@ -21,11 +21,16 @@ import { LRUCache } from 'lru-cache';
 import { QueueError } from '../core/errors.ts';
 import { KNOBS } from '../core/knobs.ts';
 
-/** The size of the LRU cache of fencing tokens from peers. It has one entry for each peer and API key. */
+/** The capacity of `#received`, which holds the lowest accepted fencing token for each calling peer and API key. */
 const RECEIVED_FLOORS = 10_000;
 const ALL_KEYS = '*';
 
-/** The fencing data that each RPC carries. `key` is the id of the call's API key, or empty if it has none. */
+/**
+ * The fencing data that each RPC carries:
+ * - `key` is the id of the call's API key, or empty if it has none.
+ * - `epoch` is the call's fencing token.
+ * - `floors` lists the lowest token that the peer may still accept, by API key.
+ */
 export type Stamp = readonly [caller: string, key: string, epoch: number, floors: readonly Floor[]];
 type Floor = readonly [key: string, epoch: number];
 
@@ -37,14 +42,14 @@ interface RunningWrite {
 
 export class WriteFence {
   /**
-   * The id under which peers store this process's floors (lowest accepted epochs). It is independent of server names,
-   * which change at each rejoin. So the floors still apply after this server or a peer has rejoined.
+   * Identifies this process as the caller in its RPCs. A server's name would not do, because it changes at each rejoin.
+   * With this id, peers still refuse late writes after either side has rejoined.
    */
   readonly #id: string;
   #epoch = 0;
   /**
-   * The minimum epoch for the writes of all API keys. When `#floors` evicts a key, this value rises to that key's floor
-   * if it was lower. So peers still refuse the key's late writes.
+   * The lowest fencing token that peers may accept for any API key. When `#floors` evicts a key, this value rises to at
+   * least that key's minimum. So peers still refuse the key's late writes.
    */
   #commonFloor = 0;
   readonly #floors = new LRUCache<string, number>({
@@ -63,9 +68,9 @@ export class WriteFence {
   }
 
   /**
-   * Builds an RPC's fencing data: this server's epoch (its fencing token), and floors (the lowest epochs that the peer
-   * may accept). A ping carries the floors of all API keys. Any other call carries the floor of its own key. Both also
-   * carry `#commonFloor`.
+   * Builds an RPC's fencing data: the current fencing token (`#epoch`), and the lowest tokens that the peer may accept.
+   * A ping carries these minimums for all API keys, and any other call only for its own key. Both also carry
+   * `#commonFloor`.
    */
   stamp(key: string, isPing: boolean): Stamp {
     const floors: Floor[] = isPing ? [...this.#floors] : [[key, this.#floors.peek(key) ?? 0]];
@@ -73,16 +78,16 @@ export class WriteFence {
   }
 
   /**
-   * Makes peers refuse an unanswered write if it arrives late, by raising its API key's lowest accepted epoch. Peers
-   * may then also refuse that key's other writes in flight. The router retries those.
+   * Makes peers refuse an unanswered write if it arrives late. To do so, it raises the lowest accepted fencing token of
+   * the write's API key. Peers may then also refuse that key's other writes in flight. The router retries those.
    */
   giveUp([, key, epoch]: Stamp): void {
     if (epoch >= (this.#floors.peek(key) ?? 0)) this.#floors.set(key, ++this.#epoch);
   }
 
   /**
-   * Records the lowest valid epochs (floors) that a peer has sent.
-   * @returns false if the call's own epoch is too old
+   * Records the lowest fencing tokens that the calling peer still allows for its writes.
+   * @returns false if this call's own token is too old
    */
   receive([caller, key, epoch, floors]: Stamp): boolean {
     for (const [key, floor] of floors)
