@@ -1,13 +1,15 @@
 /** On Cassandra, the row of a task includes its payload. So the engine must bound the bytes that it reads at once (Q10). */
-import { describe, expect, test } from 'vitest';
-import type { TaskInput } from '../../src/api/queue.ts';
+import { describe, expect, onTestFinished, test, vi } from 'vitest';
+import type { LeasedTask, TaskInput } from '../../src/api/queue.ts';
 import type { EngineQueue } from '../../src/engine/queue.ts';
+import { StepScheduler } from '../../src/engine/scheduling/step-scheduler.ts';
 import { MemoryStore } from '../../src/storage/memory.ts';
 import { StoreUnavailableError } from '../../src/storage/store.ts';
 import { allPages } from '../support/pages.ts';
 import { ackAll, leasesOf, payloadsOf, releaseAll } from '../support/queue.ts';
 import { times } from '../support/times.ts';
-import { Server } from './support/server.ts';
+import { fill, namesOf } from './support/parking.ts';
+import { Server, started } from './support/server.ts';
 
 const MB = 1_000_000;
 const payload = new Uint8Array(MB / 4);
@@ -241,4 +243,25 @@ test('why reads only a step of the large tasks that block a topic', async () => 
   load.uncommitted = load.peakUncommitted = 0;
   expect((await queue.why('a')).blockers[0]).toMatchObject({ code: 'in-order', until: expect.any(Number) });
   expect(load.peakUncommitted).toBeLessThan(5 * MB);
+});
+
+test('a lease call reads only a few large tasks that it may not prefetch (Q10)', async () => {
+  const server = new Server();
+  const store = Object.assign(server.openStore(), { largeBytes: Number.POSITIVE_INFINITY });
+  const queue = await server.startOn(store, { cacheBytes: 0, scanner: false });
+  onTestFinished(() => queue.stop());
+  await fill(queue, namesOf('t', 40), 1, { payload: 'x'.repeat(1_000_000), maxAttempts: 1 });
+  const reads = vi.spyOn(store, 'readRange');
+  expect(await queue.lease({ max: 100, ahead: 100 })).toEqual([]);
+  expect(reads.mock.calls.filter(([table]) => table === 'task').length).toBeLessThan(15);
+});
+
+test('reports that name one large task many times do not measure it each time in one step (Q10)', async () => {
+  const { queue } = await started({ isTenantActive: () => true });
+  await queue.enqueue('t', { payload: 1, metadata: { text: 'x'.repeat(8_000) } });
+  const [{ leaseId }] = (await queue.lease()) as [LeasedTask];
+  const [serializations, turn] = [vi.spyOn(JSON, 'stringify'), vi.spyOn(StepScheduler.prototype, 'turn')];
+  await queue.settle({ extend: times(1_000, () => ({ leaseId })) });
+  const [firstTurn] = turn.mock.invocationCallOrder;
+  expect(serializations.mock.invocationCallOrder.filter((order) => order < firstTurn!).length).toBeLessThan(20);
 });

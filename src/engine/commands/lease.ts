@@ -24,7 +24,7 @@ import { damageError, type State } from '../state/state.ts';
 import { largeBytesAt, rowsWithinBytes, withinBytes } from '../state/steps.ts';
 import type { Grant } from '../state/task-content.ts';
 import { taskIdOf } from '../state/task-id.ts';
-import { isRetry, leasedBytes, maxRunMsOf, stepBytes, successor } from '../state/task-row.ts';
+import { inlineBytes, isRetry, leasedBytes, maxRunMsOf, stepBytes, successor } from '../state/task-row.ts';
 import { type Log, type Topic, taskIn } from '../state/topic.ts';
 import { cancelPurged, expire, heldBytes } from '../state/transitions.ts';
 
@@ -59,6 +59,8 @@ interface Call {
   /** The total bytes of the leased and the ended tasks, and of the large tasks in `misses`. */
   bytes: number;
   readonly maxBytes: number;
+  /** The size of the rows that the call has read and declined. It stops at `ANSWER_BYTES` of them (Q10). */
+  declinedBytes: number;
   readonly misses: LoadRequest[];
   /** Whether the call has loaded rows `KNOBS.leaseLoads` times. It then loads more only if it has no task yet. */
   readonly isOutOfLoads: boolean;
@@ -99,6 +101,7 @@ export function lease(engine: Engine, asked: CheckedLease, loads = 0): readonly 
     skipped: 0,
     cleaned: null,
     bytes: 0,
+    declinedBytes: 0,
     maxBytes: engine.loader.budget.grantedBytes > KNOBS.grantedBytes ? BACKLOGGED_BYTES : ANSWER_BYTES,
     misses: [],
     isOutOfLoads: loads >= KNOBS.leaseLoads,
@@ -170,7 +173,10 @@ function checkAnyUsable({ state, scheduler }: Engine, { names, prefixes }: Check
 const hasCleanedStep = ({ ended, skipped }: Call): boolean => ended + skipped >= KNOBS.stepRows;
 
 const isFull = (call: Call): boolean =>
-  call.tasks.length + call.expected >= call.request.max || call.bytes >= call.maxBytes || hasCleanedStep(call);
+  call.tasks.length + call.expected >= call.request.max ||
+  call.bytes >= call.maxBytes ||
+  call.declinedBytes >= ANSWER_BYTES ||
+  hasCleanedStep(call);
 
 /**
  * Sends a topic to the back of the round robin if the call has used up its budget on that topic's purged, expired or
@@ -343,9 +349,9 @@ function take(engine: Engine, call: Call, share: Share, logs: readonly Log[], li
       }
       if (isStale(topic, row, call.now)) endStale(engine, call, log, row.id);
       else {
-        const bytes = leasedBytes(row);
-        const isTooLarge = call.tasks.length > 0 && call.bytes + bytes > call.maxBytes;
-        if (isTooLarge || (isPrefetching(call) && !mayPrefetch(topic, row))) {
+        const bytes = isPrefetching(call) && !mayPrefetch(topic, row) ? null : leasedBytes(row);
+        if (bytes === null || (call.tasks.length > 0 && call.bytes + bytes > call.maxBytes)) {
+          call.declinedBytes += inlineBytes(row);
           // Closes the topic for this call, so that no later task of it overtakes the declined one (Q7).
           share.allowed = 0;
           share.isDeclined = true;

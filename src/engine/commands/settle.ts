@@ -149,8 +149,15 @@ function largeRowBytesOf({ state }: Engine, { token: { place } }: Item): number 
 const LONG_WORK_OF_STEP = 1 / 8;
 
 /** Whether the reports rewrite enough to count as long work. A small call can extend many large tasks (Q10). */
-const rewritesMuch = (engine: Engine, items: readonly Item[]): boolean =>
-  items.reduce((sum, item) => sum + largeRowBytesOf(engine, item), 0) > engine.steps.bytes * LONG_WORK_OF_STEP;
+function rewritesMuch(engine: Engine, items: readonly Item[]): boolean {
+  let bytes = 0;
+  // Stops at the limit, because measuring a large row takes milliseconds, and a call can name it a thousand times.
+  for (const item of items) {
+    bytes += largeRowBytesOf(engine, item);
+    if (bytes > engine.steps.bytes * LONG_WORK_OF_STEP) return true;
+  }
+  return false;
+}
 
 /**
  * Answers the reports that are left after `settleInSteps` has failed with `error`.
