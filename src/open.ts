@@ -72,7 +72,9 @@ export interface OpenOptions {
 
 /** Bursts of new topics or large leases have killed servers with a heap of 96 MiB, but none with this one. */
 const LEAST_HEAP_BYTES = 256 * 1024 * 1024;
-/** The heap must be this multiple of the payload limit, because an answer holds several copies of payload and result. */
+/**
+ * The heap must be this multiple of the payload limit, because an answer holds several copies of payload and result.
+ */
 const HEAP_PER_PAYLOAD_BYTE = 64;
 
 function warnOfSmallHeap(log: QueueLogger, heapBytes: number, maxPayloadBytes: number | null): void {

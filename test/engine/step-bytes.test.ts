@@ -6,7 +6,7 @@ import { StepScheduler } from '../../src/engine/scheduling/step-scheduler.ts';
 import { MemoryStore } from '../../src/storage/memory.ts';
 import { StoreUnavailableError } from '../../src/storage/store.ts';
 import { allPages } from '../support/pages.ts';
-import { ackAll, leasesOf, payloadsOf, releaseAll } from '../support/queue.ts';
+import { ackAll, leasesOf, nackNext, payloadsOf, releaseAll } from '../support/queue.ts';
 import { times } from '../support/times.ts';
 import { fill, namesOf } from './support/parking.ts';
 import { Server, started } from './support/server.ts';
@@ -264,4 +264,16 @@ test('reports that name one large task many times do not measure it each time in
   await queue.settle({ extend: times(1_000, () => ({ leaseId })) });
   const [firstTurn] = turn.mock.invocationCallOrder;
   expect(serializations.mock.invocationCallOrder.filter((order) => order < firstTurn!).length).toBeLessThan(20);
+});
+
+test('a call that replaces one task many times serializes its history only once (Q10)', async () => {
+  const { queue } = await started();
+  await queue.enqueue('t', { payload: 0, messageId: 'm' });
+  await nackNext(queue, { reason: 'long'.repeat(250), delayMs: 0 });
+  const serializations = vi.spyOn(JSON, 'stringify');
+  await queue.enqueue(
+    't',
+    times(100, (payload) => ({ payload, messageId: 'm', onDuplicate: 'replace' as const })),
+  );
+  expect(serializations.mock.calls.filter(([text]) => String(text).includes('long')).length).toBeLessThan(2);
 });

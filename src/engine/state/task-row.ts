@@ -84,7 +84,7 @@ export const stepBytes = (task: Task): number =>
   inlineBytes(task) +
   growthOf(task.metadata) +
   growthOf(task.messageId) +
-  growthOf(task.history) +
+  growthOfHistory(task.history) +
   growthOf(task.reason);
 
 /** `stepBytes` assumes one byte per character for texts up to this length, to avoid serializing them. */
@@ -92,6 +92,16 @@ const SHORT_TEXT = 128;
 
 const growthOf = (text: string | null): number =>
   text === null || text.length <= SHORT_TEXT ? 0 : jsonBytes(text) - text.length;
+
+let lastHistory = { text: null as string | null, growth: 0 };
+
+/**
+ * Memoizes the last result, because one call can replace a task a thousand times, and each version keeps the history.
+ */
+function growthOfHistory(text: string | null): number {
+  if (text !== lastHistory.text) lastHistory = { text, growth: growthOf(text) };
+  return lastHistory.growth;
+}
 
 /** The size of a text in a commit to a remote store, which is JSON. A control character takes six bytes there. */
 export const jsonBytes = (text: string): number => Buffer.byteLength(JSON.stringify(text));
