@@ -273,7 +273,7 @@ test('a call that replaces one task many times serializes its history only once 
   const serializations = vi.spyOn(JSON, 'stringify');
   await queue.enqueue(
     't',
-    times(100, (payload) => ({ payload, messageId: 'm', onDuplicate: 'replace' as const })),
+    times(100, (payload) => ({ payload, priority: payload % 10, messageId: 'm', onDuplicate: 'replace' as const })),
   );
   expect(serializations.mock.calls.filter(([text]) => String(text).includes('long')).length).toBeLessThan(2);
 });

@@ -93,12 +93,13 @@ const SHORT_TEXT = 128;
 const growthOf = (text: string | null): number =>
   text === null || text.length <= SHORT_TEXT ? 0 : jsonBytes(text) - text.length;
 
-let lastHistory = { text: null as string | null, growth: 0 };
+let lastHistory = { text: '', growth: 0 };
 
 /**
  * Memoizes the last result, because one call can replace a task a thousand times, and each version keeps the history.
  */
 function growthOfHistory(text: string | null): number {
+  if (text === null) return 0;
   if (text !== lastHistory.text) lastHistory = { text, growth: growthOf(text) };
   return lastHistory.growth;
 }
