@@ -247,7 +247,7 @@ test('why reads only a step of the large tasks that block a topic', async () => 
 
 test('a lease call reads only a few large tasks that it may not prefetch (Q10)', async () => {
   const server = new Server();
-  const store = Object.assign(server.openStore(), { largeBytes: Number.POSITIVE_INFINITY });
+  const store = Object.assign(server.openStore({}), { largeBytes: Number.POSITIVE_INFINITY });
   const queue = await server.startOn(store, { cacheBytes: 0, scanner: false });
   onTestFinished(() => queue.stop());
   await fill(queue, namesOf('t', 40), 1, { payload: 'x'.repeat(1_000_000), maxAttempts: 1 });
@@ -261,7 +261,7 @@ test('reports that name one large task many times do not measure it each time in
   await queue.enqueue('t', { payload: 1, metadata: { text: 'x'.repeat(8_000) } });
   const [{ leaseId }] = (await queue.lease()) as [LeasedTask];
   const [serializations, turn] = [vi.spyOn(JSON, 'stringify'), vi.spyOn(StepScheduler.prototype, 'turn')];
-  await queue.settle({ extend: times(1_000, () => ({ leaseId })) });
+  await queue.settle({ extend: times(1_000, () => ({ leaseId, leaseMs: 60_000 })) });
   const [firstTurn] = turn.mock.invocationCallOrder;
   expect(serializations.mock.invocationCallOrder.filter((order) => order < firstTurn!).length).toBeLessThan(20);
 });

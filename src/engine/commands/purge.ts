@@ -75,7 +75,7 @@ export async function purgeTopics(
       await engine.purges.inBatches(names, selectActive, (topic) => purgeInTurn(topic).catch(deferDamage));
   };
   // Rethrows `not-owner` even if some topics are purged, so that the cluster repeats the purge at the new owners.
-  if (!hasForgotten(engine, name, key)) await acrossTopics(engine, purgeAll, (error) => hasBegun && !isNotOwner(error));
+  if (!hasFreedIds(engine, name, key)) await acrossTopics(engine, purgeAll, (error) => hasBegun && !isNotOwner(error));
   // Frees the message ids last. If they were freed first, a new task could take one and then be purged, and that id
   // would stay taken.
   if (!forget) return;
@@ -105,12 +105,12 @@ export async function purge(engine: Engine, name: string, forget: boolean, purge
 /** Frees the message ids of all topics below a prefix, unless the purge with this idempotency key has done so. */
 export const freeMessageIds = (engine: Engine, prefix: string, purgeKey: string | null): Promise<void> =>
   withAllPrefixes(engine, () => {
-    if (hasForgotten(engine, prefix, purgeKey)) return;
+    if (hasFreedIds(engine, prefix, purgeKey)) return;
     changePrefix(engine, prefix, { generation: engine.state.prefixes.generationOf(prefix) + 1, purgeKey }, true);
   });
 
 /** Whether the purge of a prefix with this idempotency key has freed the message ids, which is its last step. */
-const hasForgotten = ({ state }: Engine, prefix: string, purgeKey: string | null): boolean =>
+const hasFreedIds = ({ state }: Engine, prefix: string, purgeKey: string | null): boolean =>
   purgeKey !== null && state.prefixes.rowOf(prefix)?.purgeKey === purgeKey;
 
 /** Cancels the tasks that a topic had before its last purge, unless another call has done so. */
