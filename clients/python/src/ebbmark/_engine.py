@@ -88,7 +88,7 @@ class Engine:
         self.wake()
 
     def post(self, function: Callable[..., object], *arguments: Any) -> None:
-        """Like `submit`, but the call may wait until the next `timer`."""
+        """Like `submit`, but the call may wait until the next `wake`."""
         self._inbox.append((function, arguments))
 
     def wake(self) -> None:
@@ -101,7 +101,7 @@ class Engine:
                 if self.loop.is_closed():
                     raise ClientClosedError from None  # The event loop is closed because the interpreter is exiting.
                 # A signal handler raised an exception, as on Ctrl-C, so `_work_off` may not be scheduled. Schedules it
-                # again, because `_is_woken` is already set, and later calls of `timer` would do nothing.
+                # again, because `_is_woken` is already set, and later calls of `wake` would do nothing.
                 self.loop.call_soon_threadsafe(self._work_off)
                 raise
 
