@@ -186,6 +186,7 @@ export const ORDERED_TIER = DEFAULT_PRIORITY;
 
 function assertBounds(): void {
   const rules: readonly (readonly [boolean, string])[] = [
+    [PAYLOAD_BYTES + METADATA_BYTES + MESSAGE_ID_BYTES < BATCH_BYTES, 'one task fits into one batch'],
     [KEY_PREFIXES <= PRIORITY_LEASE_PREFIXES, 'a key can lease from all its prefixes by priority'],
     [BATCH_BYTES < ANSWER_BYTES, 'an answer holds at least one batch'],
     [PAYLOAD_BYTES + PROGRESS_BYTES < BATCH_BYTES, 'one settlement fits into one batch'],
