@@ -12,6 +12,10 @@ export class FairSemaphore {
     this.#free = capacity;
   }
 
+  get isFull(): boolean {
+    return this.#free <= 0;
+  }
+
   get hasWaiters(): boolean {
     return !this.#line.isEmpty;
   }
@@ -22,7 +26,7 @@ export class FairSemaphore {
    * @returns null if the amount is reserved now, or else a promise for the caller's turn
    */
   reserve(name: string, amount: number): Promise<void> | null {
-    if (this.#free > 0) {
+    if (!this.isFull) {
       this.#free -= amount;
       return null;
     }
@@ -47,6 +51,6 @@ export class FairSemaphore {
 
   release(amount: number): void {
     this.#free += amount;
-    while (this.#free > 0 && this.hasWaiters) this.#line.take()();
+    while (!this.isFull && this.hasWaiters) this.#line.take()();
   }
 }

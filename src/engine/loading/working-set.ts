@@ -9,6 +9,7 @@ import { QueueError } from '../../core/errors.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import type { CacheMiss, LoadRequest } from '../state/cache-miss.ts';
 import { DecisionTooLargeError } from '../state/read-budget.ts';
+import type { Reservation } from '../state/read-pool.ts';
 import type { Pin, RowCache } from '../state/row-cache.ts';
 import type { Loader } from './loader.ts';
 
@@ -26,6 +27,7 @@ export class WorkingSet {
   readonly #maxBytes: number;
   #pin: Pin | null = null;
   readonly #brokenPins = { severalTopics: 0, otherwise: 0 };
+  #reservation: Reservation | null = null;
   #reservedBytes = 0;
   /** The bytes of large rows that were loaded since the last wait for memory. */
   #loadedBytes = 0;
@@ -70,7 +72,8 @@ export class WorkingSet {
   }
 
   #release(): void {
-    this.#loader.budget.rows.release(this.#reservedBytes);
+    this.#reservation?.release();
+    this.#reservation = null;
     this.#reservedBytes = 0;
   }
 
@@ -111,7 +114,8 @@ export class WorkingSet {
     // could deadlock.
     this.#release();
     this.#reservedBytes = grown;
-    return this.#loader.budget.rows.reserve(topic, grown);
+    this.#reservation = this.#loader.budget.rows.reserve(topic, grown);
+    return this.#reservation.turn;
   }
 
   /** Waits without a pin, because a pin would stop the eviction of the rows that other calls load meanwhile. */

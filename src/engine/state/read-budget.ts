@@ -3,33 +3,33 @@
  * pool for each kind of read. To prevent deadlocks, a call that needs several pools must reserve them in the order in
  * which they are declared below. Tenants take turns in each pool.
  */
-import { FairSemaphore } from '../../core/fair-semaphore.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { KeyedMutex } from '../util/keyed-mutex.ts';
+import { ReadPool } from './read-pool.ts';
 
 export class ReadBudget {
   /** The pool for the tasks that schedules are enqueuing. */
-  readonly firings = new FairSemaphore(KNOBS.decodingBytes);
+  readonly firings = new ReadPool(KNOBS.decodingBytes);
   /** The pool for the tasks that a search collects from the pages of many topics. */
-  readonly searches = new FairSemaphore(KNOBS.readPoolBytes);
+  readonly searches = new ReadPool(KNOBS.readPoolBytes);
   /** The pool for the pages that list queries build up over several reads. */
-  readonly pages = new FairSemaphore(KNOBS.readPoolBytes);
+  readonly pages = new ReadPool(KNOBS.readPoolBytes);
   /**
    * The pool for payloads and results that calls decode. Without it, a thousand calls that wait for the same result
    * would hold a thousand copies at once. Reserve it through `withDecoding`.
    */
-  readonly decoding = new FairSemaphore(KNOBS.decodingBytes);
+  readonly decoding = new ReadPool(KNOBS.decodingBytes);
   /**
    * Like `decoding`, for leased tasks whose payloads are already in memory. With a pool of their own, these leases
    * never wait for calls that read content from the store.
    */
-  readonly leasing = new FairSemaphore(KNOBS.decodingBytes);
+  readonly leasing = new ReadPool(KNOBS.decodingBytes);
   /** The pool for the rows that decisions, services and lists read, and for the topics that decisions load. */
-  readonly rows = new FairSemaphore(KNOBS.readPoolBytes);
+  readonly rows = new ReadPool(KNOBS.readPoolBytes);
   /** The pool for the ids of open tasks, while a topic with many of them loads (`loading/slow-loads.ts`). */
-  readonly slowLoads = new FairSemaphore(KNOBS.readPoolBytes);
+  readonly slowLoads = new ReadPool(KNOBS.readPoolBytes);
   /** The pool for the open tasks that the load of a topic reads. */
-  readonly topics = new FairSemaphore(KNOBS.readPoolBytes);
+  readonly topics = new ReadPool(KNOBS.readPoolBytes);
   /** The size of the leased rows that wait to be decoded. While it is high, lease calls get fewer tasks. */
   grantedBytes = 0;
   /** Runs each tenant's searches one at a time, so that one tenant's long searches cannot fill the pool `searches`. */
@@ -41,14 +41,15 @@ export class ReadBudget {
  * @param topic identifies the tenant, because tenants take turns
  * @returns a function that releases the bytes
  */
-export async function reserve(pool: FairSemaphore, topic: string, bytes: number): Promise<() => void> {
-  await pool.reserve(topic, bytes);
-  return () => pool.release(bytes);
+export async function reserve(pool: ReadPool, topic: string, bytes: number): Promise<() => void> {
+  const { turn, release } = pool.reserve(topic, bytes);
+  await turn;
+  return release;
 }
 
 /** Reserves `bytes` of a pool while `read` runs. A small read needs no reservation. */
 export async function withReserved<T>(
-  pool: FairSemaphore,
+  pool: ReadPool,
   topic: string,
   bytes: number,
   read: () => Promise<T>,

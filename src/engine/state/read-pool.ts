@@ -1,0 +1,75 @@
+/**
+ * A read pool shares memory among tenants, like a `FairSemaphore`. But calls may hold this memory for seconds, for
+ * example in the write throttle, so taking turns is not enough (Q10).
+ *
+ * A prefix that holds more than half of the pool is *dominant*. While the pool is full, small reservations outside such
+ * a prefix use a spare pool, and so never wait for it.
+ *
+ * There is one spare pool for each depth of prefixes. A tenant `a/` can fill the one of depth 2, with `a/x/` dominant
+ * and reservations for `a/y/`. But `b/` then uses the one of depth 1.
+ */
+import { PREFIX_DEPTH } from '../../core/bounds.ts';
+import { FairSemaphore } from '../../core/fair-semaphore.ts';
+import { prefixesOf } from './prefixes.ts';
+
+/** Fractions of the pool's capacity. `spare`: the capacity of a spare pool. `small`: its largest reservation. */
+const SHARE = { spare: 1 / 32, small: 1 / 8 };
+
+export interface Reservation {
+  /** Resolves when the bytes are reserved. Null: they are reserved already. */
+  readonly turn: Promise<void> | null;
+  /** Call it once, and only after `turn`. */
+  readonly release: () => void;
+}
+
+export class ReadPool {
+  readonly #capacity: number;
+  readonly #main: FairSemaphore;
+  readonly #spares: readonly FairSemaphore[];
+  /** The bytes that each prefix holds of the main pool. */
+  readonly #held = new Map<string, number>();
+  /** The depth of each dominant prefix. */
+  readonly #dominant = new Map<string, number>();
+
+  constructor(capacity: number) {
+    this.#capacity = capacity;
+    this.#main = new FairSemaphore(capacity);
+    this.#spares = Array.from({ length: PREFIX_DEPTH + 1 }, () => new FairSemaphore(capacity * SHARE.spare));
+  }
+
+  get hasWaiters(): boolean {
+    return this.#main.hasWaiters || this.#spares.some(({ hasWaiters }) => hasWaiters);
+  }
+
+  /** @param topic identifies the tenant */
+  reserve(topic: string, bytes: number): Reservation {
+    const prefixes = prefixesOf(topic);
+    const spare = this.#main.isFull && bytes <= this.#capacity * SHARE.small ? this.#spareFor(prefixes) : undefined;
+    if (spare !== undefined) return { turn: spare.reserve(topic, bytes), release: () => spare.release(bytes) };
+    const turn = this.#main.reserve(topic, bytes);
+    const count = (): void => this.#count(prefixes, bytes);
+    if (turn === null) count();
+    const release = (): void => {
+      this.#count(prefixes, -bytes);
+      this.#main.release(bytes);
+    };
+    return { turn: turn?.then(count) ?? null, release };
+  }
+
+  /** The spare pool for the shortest dominant prefix that is not among `own`, if there is one. */
+  #spareFor(own: readonly string[]): FairSemaphore | undefined {
+    const depths = [...this.#dominant].filter(([prefix, depth]) => own[depth] !== prefix).map(([, depth]) => depth);
+    return this.#spares[Math.min(...depths)];
+  }
+
+  #count(prefixes: readonly string[], bytes: number): void {
+    for (const [depth, prefix] of prefixes.entries()) {
+      const held = (this.#held.get(prefix) ?? 0) + bytes;
+      // Counts less than a byte as nothing, because sums of estimates have rounding errors.
+      if (held < 1) this.#held.delete(prefix);
+      else this.#held.set(prefix, held);
+      if (held > this.#capacity / 2) this.#dominant.set(prefix, depth);
+      else this.#dominant.delete(prefix);
+    }
+  }
+}
