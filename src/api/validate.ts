@@ -12,11 +12,11 @@ import {
   MAX_ATTEMPTS,
   MESSAGE_ID_BYTES,
   METADATA_BYTES,
-  PAYLOAD_BYTES,
   PRIORITY_LEASE_PREFIXES,
   REASON_CHARACTERS,
   RUN_MS,
   SCHEDULE_PAGE,
+  SCHEDULE_PAYLOAD_BYTES,
   TIERS,
   WAIT_MS,
   WORKER_BYTES,
@@ -216,8 +216,8 @@ export function checkSchedule(
   timetableOf(pattern, timeZone);
   const task = checkTask(taskInput, settings, now, '', maxPayloadBytes);
   const bytes = typeof task.payload === 'string' ? utf8Bytes(task.payload) : task.payload.byteLength;
-  if (bytes > PAYLOAD_BYTES) {
-    const rule = `a schedule's payload holds at most ${PAYLOAD_BYTES} bytes (a task's holds more), but this one has ${bytes}`;
+  if (bytes > SCHEDULE_PAYLOAD_BYTES) {
+    const rule = `a schedule's payload holds at most ${SCHEDULE_PAYLOAD_BYTES} bytes (a task's holds more), but this one has ${bytes}`;
     throw refused(
       '/payload',
       `${rule}; for example: store the data elsewhere, and schedule its address`,

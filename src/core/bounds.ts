@@ -15,7 +15,7 @@ export const BATCH_BYTES = 1024 * 1024;
 export const ANSWER_BYTES = 4 * 1024 * 1024;
 
 /** The maximum size of a payload in a schedule. Other payloads are limited by MAX_PAYLOAD_BYTES. */
-export const PAYLOAD_BYTES = 256 * 1024;
+export const SCHEDULE_PAYLOAD_BYTES = 256 * 1024;
 /** The range and the default of the server setting that limits one payload or result. */
 export const MAX_PAYLOAD_BYTES = { min: 1024, default: 1024 * 1024, max: 16 * 1024 * 1024 } as const;
 export const PROGRESS_BYTES = 64 * 1024;
@@ -186,10 +186,10 @@ export const ORDERED_TIER = DEFAULT_PRIORITY;
 
 function assertBounds(): void {
   const rules: readonly (readonly [boolean, string])[] = [
-    [PAYLOAD_BYTES + METADATA_BYTES + MESSAGE_ID_BYTES < BATCH_BYTES, 'one task fits into one batch'],
+    [SCHEDULE_PAYLOAD_BYTES + METADATA_BYTES + MESSAGE_ID_BYTES < BATCH_BYTES, "a schedule's task fits into one batch"],
     [KEY_PREFIXES <= PRIORITY_LEASE_PREFIXES, 'a key can lease from all its prefixes by priority'],
     [BATCH_BYTES < ANSWER_BYTES, 'an answer holds at least one batch'],
-    [PAYLOAD_BYTES + PROGRESS_BYTES < BATCH_BYTES, 'one settlement fits into one batch'],
+    [PROGRESS_BYTES < BATCH_BYTES, 'an extension with its progress fits into one batch'],
     [CATCH_UP_MS.max <= FIRING_WINDOW_MS, 'a missed run is made up for before its message id is forgotten'],
   ];
   for (const [holds, rule] of rules) if (!holds) throw new Error(`bounds: ${rule}`);

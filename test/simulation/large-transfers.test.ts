@@ -1,8 +1,9 @@
 /** One tenant's large rows must not fill the connections to Cassandra, which commits use too (Q10). */
 import { expect, test, vi } from 'vitest';
-import { PAYLOAD_BYTES } from '../../src/core/bounds.ts';
+import { SCHEDULE_PAYLOAD_BYTES } from '../../src/core/bounds.ts';
 import { KNOBS } from '../../src/core/knobs.ts';
 import { formatLeaseToken } from '../../src/core/lease-token.ts';
+import { GroupCommit } from '../../src/engine/writing/group-commit.ts';
 import { CassandraStore } from '../../src/storage/cassandra/store.ts';
 import { TableWriter } from '../../src/storage/cassandra/table-writer.ts';
 import { wideTableOf } from '../../src/storage/cassandra/wide-tables.ts';
@@ -38,6 +39,21 @@ test('large tasks that fall due together are written a few at a time', () =>
     expect(writes.peak).toBe(FITTING);
   }));
 
+test("throttled calls that hold the read budget do not delay another tenant's large read", () =>
+  inCluster(CLUSTER, async ({ queue, loop }) => {
+    const topics = times(120, (index) => `evil/${index}`);
+    const enqueue = async (topic: string) => (await queue.enqueue(topic, { payload, delayMs: 3_600_000 })).id;
+    const [ids, goodId] = [await Promise.all(topics.map(enqueue)), await enqueue('good/t')];
+    await loop.sleep(10_000);
+    const backlog = vi.spyOn(GroupCommit.prototype, 'isBehind', 'get').mockReturnValue(true);
+    const cancels = Promise.all(topics.map((topic, index) => queue.cancelTasks(topic, { ids: [ids[index]!] })));
+    await loop.sleep(3_000);
+    const first = await Promise.race([queue.task('good/t', goodId), loop.sleep(500)]);
+    backlog.mockRestore();
+    await cancels;
+    expect(first).toMatchObject({ id: goodId });
+  }));
+
 test('forged reports read large tasks a few at a time', () =>
   inCluster(CLUSTER, async ({ queue, loop }) => {
     for (const topic of TOPICS) await queue.enqueue(topic, { payload });
@@ -56,7 +72,7 @@ test('callers read large schedules a few at a time, and lists fetch no payloads'
     const pages = vi.spyOn(data, 'readRange');
     const reads = watchConcurrency(CassandraStore.prototype, 'read', (table) => table === 'schedule');
     await Promise.all(TOPICS.flatMap((name) => [queue.schedule(name), queue.schedules({ prefix: name })]));
-    expect(reads.peak).toBe(KNOBS.transferBytes / PAYLOAD_BYTES);
+    expect(reads.peak).toBe(KNOBS.transferBytes / SCHEDULE_PAYLOAD_BYTES);
     const queries = pages.mock.calls.flatMap(([query]) => (query.table.name === 'schedule' ? query : []));
     expect(new Set(queries.map(({ columns }) => columns?.includes('payload')))).toEqual(new Set([false]));
   }));

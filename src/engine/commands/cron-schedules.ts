@@ -20,7 +20,7 @@ import type {
   TaskInput,
 } from '../../api/queue.ts';
 import { checkSchedule, checkScheduleName, checkSchedulesRequest, scheduleNotFound } from '../../api/validate.ts';
-import { PAYLOAD_BYTES, RUNS_KEPT } from '../../core/bounds.ts';
+import { RUNS_KEPT, SCHEDULE_PAYLOAD_BYTES } from '../../core/bounds.ts';
 import { nullIf, QueueError } from '../../core/errors.ts';
 import { halvesOf } from '../../core/halves.ts';
 import { JsonText } from '../../core/json.ts';
@@ -134,7 +134,12 @@ export async function schedules(engine: Engine, request: FullArgs<'schedules'>[0
     const count = Math.min(perStep, limit - page.length);
     const start: KeyOf<'schedule'> | null = from.name === '' ? null : from;
     const read = (): Promise<Page<'schedule'>> => engine.store.readPage('schedule', start, count);
-    const { rows, last } = await withReserved(engine.loader.budget.rows, prefix || after, count * PAYLOAD_BYTES, read);
+    const { rows, last } = await withReserved(
+      engine.loader.budget.rows,
+      prefix || after,
+      count * SCHEDULE_PAYLOAD_BYTES,
+      read,
+    );
     page.push(...rows.filter((row) => !isOutside(row)).map(summaryOf));
     from = last && { name: last.name };
   }
@@ -158,7 +163,7 @@ function unchanged({ state }: Engine, row: ScheduleRow): ScheduleRow | null {
 }
 
 /** Builds a key whose read reserves the maximum payload size. This limits concurrent reads (Q10). */
-const sizedKey = (name: string): SizedKey<'schedule'> => ({ name, bytes: PAYLOAD_BYTES });
+const sizedKey = (name: string): SizedKey<'schedule'> => ({ name, bytes: SCHEDULE_PAYLOAD_BYTES });
 
 function existingSchedule({ state }: Engine, name: string): ScheduleRow {
   const row = state.get('schedule', sizedKey(checkScheduleName(name)));
