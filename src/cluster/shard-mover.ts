@@ -43,6 +43,8 @@ export class ShardMover {
   readonly #loading = new Set<number>();
   /** Shards whose last load has failed. */
   readonly #failed = new Set<number>();
+  /** The functions that cancel the retries of failed loads. */
+  readonly #retries = new Set<() => void>();
   #isStopped = false;
 
   constructor(context: ShardMoverContext, warn: QueueLogger['warn']) {
@@ -62,6 +64,7 @@ export class ShardMover {
   /** Ends all retries. */
   stop(): void {
     this.#isStopped = true;
+    for (const cancel of this.#retries) cancel();
   }
 
   /** Takes and gives the shards that a plan lists. @returns false if the plan is empty, or must wait for a load */
@@ -125,7 +128,11 @@ export class ShardMover {
       if (this.#isStopped) return;
       log.warn({ err: error, shards }, 'failed to load topics; will retry');
       for (const shard of shards) this.#failed.add(shard);
-      env.timer(retryMs(env, failures + 1), () => void this.load(shards, failures + 1));
+      const cancel = env.timer(retryMs(env, failures + 1), () => {
+        this.#retries.delete(cancel);
+        void this.load(shards, failures + 1);
+      });
+      this.#retries.add(cancel);
     }
   }
 
