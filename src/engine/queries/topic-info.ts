@@ -19,6 +19,8 @@ import { frontOf, readySinceOf, waitingSince } from './longest-wait.ts';
 
 /** The number of topics that `busiest` returns. */
 const BUSIEST = 20;
+/** How many topics a list loads at once while a tenant is active, so that its calls wait behind few reads (Q10). */
+const LISTED_PER_STEP = 20;
 /** The maximum number of open task ids that `cursors` lists for each priority. */
 const OPEN_SHOWN = 100;
 /** `cursors` sorts only this many open ids. The first are the lowest, because first leases follow id order. */
@@ -87,7 +89,10 @@ export async function topics(
   const found: TopicSummary[] = [];
   for await (const names of activeNames(engine, { begin: prefix, after })) {
     for (let from = 0; from < names.length && found.length <= limit;) {
-      const some = names.slice(from, from + limit + 1 - found.length);
+      const isPaced = engine.env.isTenantActive?.() ?? false;
+      if (isPaced) await engine.topicScan.pause(prefix);
+      const wanted = limit + 1 - found.length;
+      const some = names.slice(from, from + (isPaced ? Math.min(wanted, LISTED_PER_STEP) : wanted));
       found.push(
         ...(await withTopics(engine, some, (topics) => topics.filter(({ isIdle }) => !isIdle).map(summaryOf))),
       );
