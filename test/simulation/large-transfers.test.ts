@@ -42,7 +42,7 @@ test('large tasks that fall due together are written a few at a time', () =>
 test("throttled calls that hold the read budget do not delay another tenant's large read", () =>
   inCluster(CLUSTER, async ({ queue, loop }) => {
     const topics = times(120, (index) => `evil/${index}`);
-    const enqueue = async (topic: string) => (await queue.enqueue(topic, { payload, delayMs: 3_600_000 })).id;
+    const enqueue = async (topic: string) => (await queue.enqueue(topic, { payload, delayMs: 3_600_000 })).id!;
     const [ids, goodId] = [await Promise.all(topics.map(enqueue)), await enqueue('good/t')];
     await loop.sleep(10_000);
     const backlog = vi.spyOn(GroupCommit.prototype, 'isBehind', 'get').mockReturnValue(true);
