@@ -4,6 +4,7 @@ import { createGunzip, type Gunzip, gzipSync } from 'node:zlib';
 import { expect, it, onTestFinished, vi } from 'vitest';
 import type { LeasedTask } from '../../src/api/queue.ts';
 import { KEY_TIME } from '../../src/core/bounds.ts';
+import { QueueError } from '../../src/core/errors.ts';
 import { Admission } from '../../src/http/overload/admission.ts';
 import { times } from '../support/times.ts';
 import {
@@ -297,4 +298,37 @@ it("a key's compressed bodies use one thread at a time", async () => {
   const options = { raw: gzipSync('{}'), headers: { ...evil.headers, 'content-encoding': 'gzip' } };
   const answers = await Promise.all(times(8, () => call('POST', '/v1/leases', options)));
   expect([answers.map(({ status }) => status), most]).toEqual([times(8, () => 200), 1]);
+});
+
+it('a compressed body stops waiting for the decompressor when its client disconnects', async () => {
+  const { server, port, newKey } = await start({});
+  const { id, key } = await newKey({ prefixes: ['t/'] });
+  const spy = vi.spyOn(Object.getPrototypeOf(createGunzip()) as Gunzip, 'write').mockReturnValue(true);
+  onTestFinished(() => spy.mockRestore());
+  const body = gzipSync('{}');
+  const head = rawHead(
+    'POST /v1/leases',
+    `Authorization: Bearer ${key}`,
+    'Content-Encoding: gzip',
+    `Content-Length: ${body.length}`,
+  );
+  const connections = await Promise.all(times(5, () => sendRaw(port, head)));
+  for (const { socket } of connections) socket.write(body);
+  const slot = () => server.budgets.accounts.list().find(({ key }) => key?.id === id)?.decompressing;
+  await eventually(() => slot()?.waiting === 4);
+  for (const { socket } of connections) socket.destroy();
+  await eventually(() => !slot()!.isFull);
+});
+
+it("abandoned settle calls count against their key's memory, until they end", async () => {
+  const { server, queue, port, newKey } = await start({});
+  const [{ key }, finished] = [await newKey({}), Promise.withResolvers<never>()];
+  const settle = vi.spyOn(queue, 'settle').mockReturnValue(finished.promise);
+  const body = `{"ack":[{"leaseId":"unknown","result":[${times(600, () => '{}')}]}]}`;
+  const { socket } = await sendRaw(port, rawRequest('POST /v1/leases/settle', key, body));
+  await eventually(() => settle.mock.calls.length > 0);
+  socket.destroy();
+  await eventually(() => server.budgets.usage().memory.rest.now > 60_000);
+  finished.reject(new QueueError('store-unavailable'));
+  await eventually(() => server.budgets.usage().memory.rest.now === 0);
 });

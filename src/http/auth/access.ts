@@ -135,7 +135,7 @@ export function controlAccess(
   // Checks the key again before answering a read. Writes are exempt: the caller must learn that its change was made.
   app.addHook('preSerialization', async (request, reply, payload) => {
     const { key, since, recheck } = request.caller;
-    if (key === null || request.method !== 'GET' || reply.statusCode >= 400) return payload;
+    if (key === null || !['GET', 'HEAD'].includes(request.method) || reply.statusCode >= 400) return payload;
     if (performance.now() - since > LONG_MS || !keys.isValidInCache(key)) await recheck();
     return payload;
   });

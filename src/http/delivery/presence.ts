@@ -20,19 +20,14 @@ const HEARTBEAT_MS = 15_000;
 /** The first delay before the server tries again to end the leases of a worker. Each failure doubles it. */
 const RETRY_MS = 1_000;
 
-/** The disconnected workers of one key. */
-interface Absences {
-  /** The timer of each disconnected worker, the oldest first. */
-  readonly timers: Map<string, NodeJS.Timeout>;
-  /** The last queued `endLeases` call. The calls run in sequence, because each scans the topics of the key. */
-  last: Promise<void>;
-}
-
 export class Presence {
   readonly #waits: LongPolls;
   readonly #log: QueueLogger | null;
   readonly #present: PresentWorker[];
-  readonly #absent = new Map<Account, Absences>();
+  /** For each key, the timer of each disconnected worker, the oldest first. */
+  readonly #absent = new Map<Account, Map<string, NodeJS.Timeout>>();
+  /** Each key's last queued `endLeases` call. The calls run in sequence, because each scans the topics of the key. */
+  readonly #lastCalls = new WeakMap<Account, Promise<void>>();
   #isStopped = false;
 
   /** @param present the shared list of live workers. This class adds an entry per connection and per reconnect timer */
@@ -68,7 +63,7 @@ export class Presence {
 
   /** Cancels the reconnect timers of all disconnected workers of an API key. */
   cancelTimers(account: Account): void {
-    for (const worker of this.#absent.get(account)?.timers.keys() ?? []) this.#drop(account, worker);
+    for (const worker of this.#absent.get(account)?.keys() ?? []) this.#drop(account, worker);
   }
 
   stop(): void {
@@ -81,13 +76,12 @@ export class Presence {
     if (this.#isStopped) return;
     if (Math.min(account.room('absences', ABSENT_WORKERS), ABSENT_WORKERS - account.holds('absences')) < 1) {
       // The key has too many timers, so its oldest timer is dropped. That worker's leases then expire normally.
-      const [oldest] = this.#absent.get(account)?.timers.keys() ?? [];
+      const [oldest] = this.#absent.get(account)?.keys() ?? [];
       if (oldest === undefined) return;
       this.#drop(account, oldest);
     }
-    const absences = this.#absent.get(account) ?? { timers: new Map(), last: Promise.resolve() };
     const endLeases = async (): Promise<void> => {
-      if (absences.timers.get(worker) !== timer) return;
+      if (this.#absent.get(account)?.get(worker) !== timer) return;
       this.#drop(account, worker);
       if (!isPresent(this.#present, entryOf(account, worker))) await queue.endLeases(worker);
     };
@@ -98,16 +92,16 @@ export class Presence {
       if (willRetry) this.#awaitReturn(account, queue, worker, Math.max(RETRY_MS, 2 * ms));
     };
     const timer = setTimeout(() => {
-      absences.last = absences.last.then(endLeases).catch(failed);
+      const last = this.#lastCalls.get(account) ?? Promise.resolve();
+      this.#lastCalls.set(account, last.then(endLeases).catch(failed));
     }, ms).unref();
-    this.#absent.set(account, absences);
-    absences.timers.set(worker, timer);
+    this.#absent.getOrInsertComputed(account, () => new Map()).set(worker, timer);
     this.#present.push(entryOf(account, worker));
     account.add('absences', 1);
   }
 
   #drop(account: Account, worker: string): void {
-    const timers = this.#absent.get(account)?.timers;
+    const timers = this.#absent.get(account);
     clearTimeout(timers?.get(worker));
     if (!timers?.delete(worker)) return;
     if (timers.size === 0) this.#absent.delete(account);

@@ -53,6 +53,8 @@ const WATCHED = { bytes: 400, free: 50 };
  * redrive can run for minutes.
  */
 const MAX_ABANDONED = 64;
+/** The memory of a request apart from its body. The limit on connections bounds it, until the call is abandoned. */
+const REQUEST_BYTES = 20 * 1024;
 
 /**
  * An admission holds the reservations of one request, both in the server's budgets and in the account of its key.
@@ -71,6 +73,8 @@ export class Admission {
   #bodyBytes = 0;
   /** The memory of the parsed body, beyond `#bodyBytes`. */
   #parsingBytes = 0;
+  /** The estimated memory of the parsed body that is not reserved, see `FREE_PARSING_BYTES`. */
+  #freeBytes = 0;
   #watchedBytes = 0;
   #answerBytes = 0;
   #enqueued = 0;
@@ -319,6 +323,11 @@ export class Admission {
     this.#context.keyScheduler.chargeBytes(this.#account, json.length);
   }
 
+  /** Calls back when the response is sent or the client has disconnected. */
+  whenOver(callback: () => void): void {
+    this.#context.waits.whenOver(this.#response, callback);
+  }
+
   /** Runs the decompression of one chunk of the body, after the key's earlier chunks. */
   decompresses(work: () => Promise<void>, signal: AbortSignal): Promise<void> {
     return this.#account.decompressing.run(work, signal);
@@ -355,6 +364,7 @@ export class Admission {
       this.#account.add(pool.reason, more);
     }
     [this.#bodyBytes, this.#parsingBytes] = [bodyBytes, own + more - bodyBytes];
+    this.#freeBytes = extra === 0 ? extraBytes : 0;
     this.#releaseIfOver();
   }
 
@@ -368,10 +378,19 @@ export class Admission {
     this.#uncommittedBytes = bytes;
   }
 
+  /** Charges the memory that is free for a connected client. A key can abandon any number of calls (Q10). */
+  #chargeAbandoned(): void {
+    const bytes = REQUEST_BYTES + this.#freeBytes;
+    this.#pool.add(bytes);
+    this.#account.add(this.#pool.reason, bytes);
+    this.#parsingBytes += bytes;
+  }
+
   #releaseIfOver(): void {
     if (!this.#isWorking) this.#setUncommitted(0);
     const isAbandoned = this.#isGone && this.#isWorking;
     this.#account.abandoned += Number(isAbandoned) - Number(this.#isAbandoned);
+    if (isAbandoned && !this.#isAbandoned) this.#chargeAbandoned();
     this.#isAbandoned = isAbandoned;
     if (!this.#isGone || this.#isWorking) return;
     this.#pool.release(this.#bodyBytes + this.#parsingBytes);

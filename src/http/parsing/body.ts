@@ -109,6 +109,9 @@ function readBytes({ raw, admission }: FastifyRequest, done: (error: Error | nul
   };
   if (decompressor !== null) raw.pipe(inTurns(decompressor, admission));
   collect({ raw, admission }, decompressor ?? raw, admit, done);
+  // Ends the wait for the decompressor on a disconnect. A body that has arrived whole raises no error then, and would
+  // stay queued outside all budgets (Q10).
+  if (decompressor !== null) admission.whenOver(() => decompressor.destroy(new Error('the request is over')));
 }
 
 /**
