@@ -117,7 +117,7 @@ CREATE TABLE IF NOT EXISTS ebbmark.message (
 
 -- The receipt of each producer's last call in a shard. A retry of that call gets the same answer, and stores nothing.
 CREATE TABLE IF NOT EXISTS ebbmark.producer (
-  name text,                           -- A hash of the producer's id and of the prefixes of its API key.
+  name text,                           -- The first prefix of the producer's API key, if any, and a hash of the producer's id and of all those prefixes.
   shard bigint,                        -- The receipt covers the topics of this shard.
   version bigint,                      -- 1 for a new row. Each change adds 1.
   sequence bigint,                     -- The highest sequence number in the receipt.

@@ -101,7 +101,7 @@ CREATE TABLE message (
 
 -- The receipt of each producer's last call in a shard. A retry of that call gets the same answer, and stores nothing.
 CREATE TABLE producer (
-  name TEXT NOT NULL,                  -- A hash of the producer's id and of the prefixes of its API key.
+  name TEXT NOT NULL,                  -- The first prefix of the producer's API key, if any, and a hash of the producer's id and of all those prefixes.
   shard INTEGER NOT NULL,              -- The receipt covers the topics of this shard.
   version INTEGER NOT NULL,            -- 1 for a new row. Each change adds 1.
   sequence INTEGER NOT NULL,           -- The highest sequence number in the receipt.

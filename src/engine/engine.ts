@@ -70,7 +70,7 @@ import { Throttled, WriteThrottle } from './writing/write-throttle.ts';
 import { type Pacer, WriteWindow } from './writing/write-window.ts';
 
 /**
- * The maximum bytes of large rows that one decision may load. That is far more than a step (`KNOBS.stepBytes`) or the
+ * The maximum bytes of large rows that one decision may load or rewrite. That is far more than a step (`KNOBS.stepBytes`) or the
  * largest row. If a bug reaches this limit, one call fails instead of the whole process.
  */
 const MAX_DECISION_BYTES = 128 * 1024 * 1024;
@@ -134,7 +134,7 @@ export interface EngineListeners extends Listeners {
 }
 
 interface ExecuteOptions {
-  /** The maximum bytes of large rows to load. On a remote store, it also limits the bytes to write. */
+  /** The maximum bytes of large rows to load, and to rewrite. On a remote store, it also limits the bytes to write. */
   readonly maxBytes?: number | undefined;
   /** Receives the size of each run of the decision, and may delay the next run (see `WriteWindow`). */
   readonly pacer?: Pacer;
@@ -247,6 +247,7 @@ export class Engine {
       store: timed,
       state,
       steps: this.steps,
+      isTurnLong: () => env.yieldToEventLoop?.() != null,
       owns: this.owns,
       onLoaded: derived.onLoaded.bind(derived),
       onSlowLoadFailed: (error) => {
@@ -306,7 +307,7 @@ export class Engine {
             throw new DecisionTooLargeError(`a decision would write ${writtenBytes} bytes`);
           if (endTurn === null) this.#writeThrottle.guard();
           return decided;
-        });
+        }, maxBytes);
         endTurn?.();
         endTurn = null;
         pacer?.onRun(answer instanceof CacheMiss ? 0 : Math.max(writtenBytes, commitContentBytes(state)));
@@ -354,7 +355,7 @@ export class Engine {
   }
 
   /**
-   * Like `execute`, for a list of items. If they need more than `KNOBS.stepBytes` of large rows, it splits them into
+   * Like `execute`, for a list of items. If they need more large rows than one step may have, it splits them into
    * steps, each with its own decision and commit.
    * @param decide returns one result for each item of a step. `earlier` has the results of all items before the step
    * @param shouldRetry decides whether to retry a failed step. It must limit the number of retries
@@ -369,18 +370,28 @@ export class Engine {
     maxItems = items.length,
   ): Promise<R[]> {
     const results: R[] = [];
-    let size = maxItems;
+    let [size, topic] = [maxItems, ''];
+    const decideStep = (step: readonly I[]): readonly R[] => {
+      try {
+        return decide(step, results);
+      } finally {
+        topic ||= this.state.firstTopic;
+      }
+    };
     do {
       const offset = results.length;
       // A local commit blocks the event loop. So the later steps of all calls take turns, like other long work.
-      if (offset > 0 && !this.commits.isRemote) await this.steps.turn();
+      if (offset > 0 && !this.commits.isRemote) await this.steps.turn(topic);
       const step = items.slice(offset, offset + size);
-      const options = { maxBytes: step.length > 1 ? KNOBS.stepBytes : undefined, isLongWork: offset > 0 };
+      const options = { maxBytes: step.length > 1 ? this.steps.bytes : undefined, isLongWork: offset > 0 };
       try {
-        results.push(...(await this.execute(() => decide(step, results), undefined, options)));
+        results.push(...(await this.execute(() => decideStep(step), undefined, options)));
       } catch (error) {
-        if (error instanceof DecisionTooLargeError && step.length > 1) size = Math.ceil(step.length / 4);
-        else if (!shouldRetry?.(error)) throw offset === 0 ? error : partlyDone(error);
+        if (error instanceof DecisionTooLargeError && step.length > 1) {
+          size = Math.ceil(step.length / 4);
+          // The aborted decision took as long as a step.
+          await this.steps.turn(topic);
+        } else if (!shouldRetry?.(error)) throw offset === 0 ? error : partlyDone(error);
       }
     } while (results.length < items.length);
     return results;

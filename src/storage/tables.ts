@@ -120,7 +120,10 @@ const DEFINITIONS = {
     key: ['name', 'shard'],
     within: 0,
     columns: {
-      name: ['text', "A hash of the producer's id and of the prefixes of its API key."],
+      name: [
+        'text',
+        "The first prefix of the producer's API key, if any, and a hash of the producer's id and of all those prefixes.",
+      ],
       shard: ['integer', 'The receipt covers the topics of this shard.'],
       version: VERSION,
       sequence: ['integer', 'The highest sequence number in the receipt.'],

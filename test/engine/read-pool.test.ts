@@ -24,13 +24,14 @@ test('a tenant cannot take the spare pool of the others through its own longer p
 
 test('the spare memory is bounded', () => {
   const { mustWait } = filledBy('evil/1');
-  expect([mustWait('good/1', 41), mustWait('good/1', 40), mustWait('other/1')]).toEqual([true, false, true]);
+  expect([mustWait('good/1', 641), mustWait('good/1', 640), mustWait('other/1')]).toEqual([true, false, true]);
+  expect(filledBy('a/b/c/1').mustWait('a/b/d/1', 41)).toBe(true);
   expect(filledBy('a/1', 'b/1', 'c/1', 'd/1').mustWait('good/1')).toBe(true);
 });
 
 test('a prefix is dominant only while it holds the memory', async () => {
   const { pool, held, mustWait } = filledBy('first/1');
-  const next = pool.reserve('second/1', CAPACITY);
+  const next = pool.reserve('second/1', 3 * CAPACITY);
   held[0]!.release();
   await next.turn;
   expect([mustWait('second/2'), mustWait('first/2')]).toEqual([true, false]);

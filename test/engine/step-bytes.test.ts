@@ -1,12 +1,14 @@
 /** On Cassandra, the row of a task includes its payload. So the engine must bound the bytes that it reads at once (Q10). */
 import { describe, expect, onTestFinished, test, vi } from 'vitest';
 import type { LeasedTask, TaskInput } from '../../src/api/queue.ts';
+import { formatLeaseToken, parseLeaseToken } from '../../src/core/lease-token.ts';
 import type { EngineQueue } from '../../src/engine/queue.ts';
 import { StepScheduler } from '../../src/engine/scheduling/step-scheduler.ts';
+import { State } from '../../src/engine/state/state.ts';
 import { MemoryStore } from '../../src/storage/memory.ts';
 import { StoreUnavailableError } from '../../src/storage/store.ts';
 import { allPages } from '../support/pages.ts';
-import { ackAll, leasesOf, nackNext, payloadsOf, releaseAll } from '../support/queue.ts';
+import { ackAll, leasesOf, nackAll, payloadsOf, releaseAll } from '../support/queue.ts';
 import { times } from '../support/times.ts';
 import { fill, namesOf } from './support/parking.ts';
 import { Server, started } from './support/server.ts';
@@ -266,14 +268,87 @@ test('reports that name one large task many times do not measure it each time in
   expect(serializations.mock.invocationCallOrder.filter((order) => order < firstTurn!).length).toBeLessThan(20);
 });
 
-test('a call that replaces one task many times serializes its history only once (Q10)', async () => {
-  const { queue } = await started();
-  await queue.enqueue('t', { payload: 0, messageId: 'm' });
-  await nackNext(queue, { reason: 'long'.repeat(250), delayMs: 0 });
-  const serializations = vi.spyOn(JSON, 'stringify');
+/** Returns a function that gives the most changes of large tasks in one decision so far, also in aborted ones. */
+function watchRewrites(): () => number {
+  const [attempt, put] = [State.prototype.attempt, State.prototype.put];
+  let [count, most] = [0, 0];
+  vi.spyOn(State.prototype, 'attempt').mockImplementation(function (this: State, ...args) {
+    count = 0;
+    return attempt.apply(this, args);
+  });
+  vi.spyOn(State.prototype, 'put').mockImplementation(function (this: State, table, before, after) {
+    if (sizeOf(before) >= payload.length) most = Math.max(most, ++count);
+    put.call(this, table, before, after);
+  });
+  return () => most;
+}
+
+test('a call that moves two large tasks many times does so in steps (Q10)', async () => {
+  const server = new Server();
+  const { queue } = await start(server);
   await queue.enqueue(
     't',
-    times(100, (payload) => ({ payload, priority: payload % 10, messageId: 'm', onDuplicate: 'replace' as const })),
+    times(2, (at) => ({ payload: 0, messageId: `m${at}`, maxAttempts: 100 })),
   );
-  expect(serializations.mock.calls.filter(([text]) => String(text).includes('long')).length).toBeLessThan(2);
+  const error = { name: 'Error', stack: 'x'.repeat(2_000) };
+  for (let attempt = 0; attempt < 20; attempt++) {
+    await nackAll(queue, await queue.lease({ max: 2 }), { reason: 'y'.repeat(1_000), error, delayMs: 0 });
+    await server.pass(1_000);
+  }
+  const commits = vi.spyOn(MemoryStore.prototype, 'commit');
+  const replacement = (at: number) => ({ payload: at, priority: at % 7, messageId: `m${at % 2}` });
+  const results = await queue.enqueue(
+    't',
+    times(1_000, (at) => ({ ...replacement(at), onDuplicate: 'replace' as const })),
+  );
+  expect(results.filter((result) => 'replaced' in result && result.replaced)).toHaveLength(1_000);
+  expect(commits.mock.calls.length).toBeGreaterThan(10);
+  expect(payloadsOf(await queue.lease({ max: 9 })).toSorted()).toEqual([998, 999]);
+});
+
+test('a nack in an ordered topic does not exempt later reports from the limit of a step (Q10)', async () => {
+  const { queue } = await start(new Server());
+  await queue.configure('t', { ordered: true });
+  await queue.enqueue(
+    't',
+    times(2, () => ({ payload })),
+  );
+  const [first, second] = (await queue.lease({ max: 2, maxPerTopic: 2 })) as [LeasedTask, LeasedTask];
+  const mostRewrites = watchRewrites();
+  await queue.settle({
+    nack: [{ leaseId: formatLeaseToken('A'.repeat(22), parseLeaseToken(first.leaseId)!.place) }],
+    extend: times(300, (at) => ({ leaseId: second.leaseId, leaseMs: 60_000 + at })),
+  });
+  expect(mostRewrites()).toBeLessThan(20);
+});
+
+test('calls that ask for the same large task measure it once (Q10)', async () => {
+  const { queue } = await start(new Server());
+  const { id } = await queue.enqueue('t', { payload: ','.repeat(100_000) });
+  const measurements = vi.spyOn(Buffer, 'byteLength');
+  await Promise.all(times(50, () => queue.task('t', id!)));
+  expect(measurements.mock.calls.filter(([text]) => String(text).length > 100_000).length).toBeLessThan(5);
+});
+
+test("the later steps of a call wait in its tenant's queue (Q10)", async () => {
+  const { queue } = await started();
+  const turn = vi.spyOn(StepScheduler.prototype, 'turn');
+  await queue.enqueueMany(namesOf('evil/', 1_000).map((topic) => ({ topic, payload: 1 })));
+  expect(turn.mock.calls.filter(([name]) => name?.startsWith('evil/')).length).toBeGreaterThanOrEqual(4);
+});
+
+test.each([
+  ['open tasks', 'task', {}],
+  ['due delayed tasks', 'delayed', { delayMs: 1_000 }],
+])('after a long turn of the event loop, each read of %s waits for a step (Q10)', async (_what, table, more) => {
+  const server = await started();
+  await fill(server.queue, namesOf('t', 20), 1, more);
+  await server.queue.lease({ max: 20, leaseMs: 60_000 });
+  await server.queue.stop();
+  const [turn, read] = [vi.spyOn(StepScheduler.prototype, 'turn'), vi.spyOn(MemoryStore.prototype, 'readRange')];
+  await server.start({ yieldToEventLoop: () => Promise.resolve() });
+  await server.pass(2_000);
+  const reads = read.mock.invocationCallOrder.filter((_, at) => read.mock.calls[at]![0] === table);
+  expect(reads.length).toBeGreaterThanOrEqual(20);
+  expect(turn.mock.calls.filter(([name]) => name?.startsWith('/t')).length).toBeGreaterThanOrEqual(20);
 });

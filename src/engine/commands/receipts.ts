@@ -57,10 +57,9 @@ export function receiptName(producer: Producer, tenant: readonly string[] | unde
   if (typeof id !== 'string' || !ID.test(id))
     throw invalid('/producer/id', id, `1 to ${PRODUCER_ID_CHARACTERS} visible ASCII characters`, 'randomUUID()');
   integer(producer.sequence, '/producer/sequence', 0, Number.MAX_SAFE_INTEGER - ENQUEUE_TASKS);
-  return createHash('sha256')
-    .update(JSON.stringify([id, tenant]))
-    .digest('base64url')
-    .slice(0, 22);
+  const hash = createHash('sha256').update(JSON.stringify([id, tenant]));
+  // Begins with a prefix of the tenant, so that the reads of its receipts take turns with other tenants' (Q10).
+  return `${tenant?.[0] ?? ''}${hash.digest('base64url').slice(0, 22)}`;
 }
 
 /**

@@ -254,9 +254,8 @@ function replacedBytesOf(state: State, { token: { place }, input }: Item): numbe
  * @param counted the ordered topics whose leased tasks the step already includes
  */
 function taskBytesOf(state: State, { kind, token: { place } }: Item, counted: Set<string>): number {
-  if (counted.has(place.topic)) return 0;
   const rowBytes = largeBytesOf(state.topics, place);
-  if (kind !== 'nack' && kind !== 'release') return rowBytes;
+  if (counted.has(place.topic) || (kind !== 'nack' && kind !== 'release')) return rowBytes;
   const [topic, bytes] = [state.topic(place.topic), rowBytes + HISTORY_SHARE * KNOBS.stepBytes];
   const leased = topic.settings.ordered ? topic.counts().leased : 0;
   if (leased <= 1 || leased > ORDERED_LEASE_TASKS) return bytes;

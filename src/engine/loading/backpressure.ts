@@ -22,7 +22,7 @@ interface Context {
   readonly memory: MemoryBudget;
   readonly commits: { readonly isFailing: boolean; join(): Promise<void> };
   readonly env: Pick<Runtime, 'monotonic' | 'timer'>;
-  readonly steps: { turn(): Promise<void> };
+  readonly steps: { turn(name?: string): Promise<void> };
   readonly scheduler: { readonly waiters: { readonly isStopped: boolean } };
 }
 
@@ -63,7 +63,7 @@ export class Backpressure {
       if (missing.length <= (memory.isOverfull() ? 0 : turns)) return;
       await this.#turns.run(missing[0]!, () => this.#takeTurn(deadline));
       // Resumes the waiting calls one by one. Together they would stall the server, and overfill the memory further.
-      await steps.turn();
+      await steps.turn(missing[0]);
     }
   }
 

@@ -90,6 +90,8 @@ interface LoaderContext extends SlowLoadContext {
   readonly state: State;
   readonly steps: StepScheduler;
   readonly owns: Owns;
+  /** Whether calls have blocked the event loop for so long that more work must wait. */
+  isTurnLong(): boolean;
   /** Runs when a topic has become resident. */
   onLoaded(topic: Topic, open: OpenTasksByTier): void;
 }
@@ -159,7 +161,7 @@ export class Loader {
     const bytes = likelyBytesOf(log, from, to - from);
     return withReserved(pool, topic, (to - from) * largeBytesAt(log, from), async () => {
       const read = () => this.#context.store.readRange('task', { topic, tier, id: from }, to - from, to);
-      const rows = await this.#transfer(topic, bytes, () => locateDamage([log], read));
+      const rows = await this.#readPage(topic, bytes, () => locateDamage([log], read));
       return { rows: rows.filter(({ id }) => id < to), to };
     });
   }
@@ -168,7 +170,7 @@ export class Loader {
   readDelayed(log: Log | CheckpointRow, from: KeyOf<'delayed'>, count: number): Promise<DelayedPage> {
     const limit = Math.min(count, rowsWithinBytes(log, 0));
     const read = () => locateDamage([from], () => delayedPage(this.#context.store, from, limit));
-    const transfer = () => this.#transfer(from.topic, likelyBytesOf(log, 0, limit), read);
+    const transfer = () => this.#readPage(from.topic, likelyBytesOf(log, 0, limit), read);
     return withReserved(this.budget.rows, from.topic, limit * largeBytesAt(log, 0), transfer);
   }
 
@@ -176,7 +178,7 @@ export class Loader {
    * Returns one page of keys of a topic's delayed tasks, as many as one step handles. `next` is the start of the
    * following page, or null at the end.
    *
-   * It caches the rows too, unless they are large and the store is remote. The large pages of many topics would evict
+   * It caches the rows too, unless they are large. The large pages of many topics would evict
    * each other before their steps run. So each step loads those rows itself, within the read budget.
    */
   async readDelayedKeys(log: Log, from: KeyOf<'delayed'>) {
@@ -187,9 +189,9 @@ export class Loader {
     const adopt = (page: DelayedPage): void => {
       for (const row of page.rows) state.residents.cache.adopt('delayed', row, row);
     };
-    const { rows, next } = await (isLarge && store.readDelayed !== undefined
-      ? locateDamage([from], () => store.readDelayed!(from, limit, true))
-      : this.#read('delayed', [from], () => this.readDelayed(log, from, limit), adopt));
+    const read = () => this.readDelayed(log, from, limit);
+    const readKeys = store.readDelayed ? () => locateDamage([from], () => store.readDelayed!(from, limit, true)) : read;
+    const { rows, next } = await (isLarge ? readKeys() : this.#read('delayed', [from], read, adopt));
     return { keys: rows.map(({ dueAt, uid }) => ({ topic: from.topic, dueAt, uid })), next };
   }
 
@@ -332,6 +334,15 @@ export class Loader {
   #transfer<T>(topic: string, bytes: number, read: () => Promise<T>): Promise<T> {
     if (this.#context.store.shards === 1 || bytes < KNOBS.leastReservedBytes) return read();
     return this.#window.run(topic, bytes, read);
+  }
+
+  /**
+   * Like `#transfer`, for a page of long work. A local store blocks the event loop while it reads, and thousands of
+   * logs can begin their reads together. So once the loop's turn is long, each further read waits for a step (Q10).
+   */
+  #readPage<T>(topic: string, bytes: number, read: () => Promise<T>): Promise<T> {
+    const { store, isTurnLong } = this.#context;
+    return store.shards === 1 && isTurnLong() ? this.#turn(topic).then(read) : this.#transfer(topic, bytes, read);
   }
 
   /**
@@ -558,7 +569,14 @@ const isQuick = ({ checkpoints }: StoredTopic): boolean =>
 const sizeIfLarge = (entry: { readonly bytes: number } | null): number =>
   entry !== null && entry.bytes > ROW_BYTES + KNOBS.largeRowBytes ? entry.bytes : 0;
 
-const NO_CONTENT = { payload: 'null', metadata: null, history: null, progress: null } as const;
+const NO_CONTENT = {
+  payload: 'null',
+  metadata: null,
+  messageId: null,
+  history: null,
+  progress: null,
+  reason: null,
+} as const;
 
 /** Joins all requests for keys of one table, so that the store can read them together. */
 function mergedByTable(requests: readonly LoadRequest[]): readonly LoadRequest[] {

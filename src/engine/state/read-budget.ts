@@ -91,7 +91,7 @@ export async function withDecoding<T>(
 }
 
 /**
- * Thrown if a decision would load or write too many bytes. `Engine.executeInSteps` then decides fewer
+ * Thrown if a decision would load, rewrite or write too many bytes. `Engine.executeInSteps` then decides fewer
  * items at once.
  */
 export class DecisionTooLargeError extends Error {

@@ -2,7 +2,7 @@
  * A read pool shares memory among tenants, like a `FairSemaphore`. But calls may hold this memory for seconds, for
  * example in the write throttle, so taking turns is not enough (Q10).
  *
- * A prefix that holds more than half of the pool is *dominant*. While the pool is full, small reservations outside such
+ * A prefix that holds more than half of the pool is *dominant*. While the pool is full, reservations outside such
  * a prefix use a spare pool, and so never wait for it.
  *
  * There is one spare pool for each depth of prefixes. A tenant `a/` can fill the one of depth 2, with `a/x/` dominant
@@ -12,8 +12,13 @@ import { PREFIX_DEPTH } from '../../core/bounds.ts';
 import { FairSemaphore } from '../../core/fair-semaphore.ts';
 import { prefixesOf } from './prefixes.ts';
 
-/** Fractions of the pool's capacity. `spare`: the capacity of a spare pool. `small`: its largest reservation. */
-const SHARE = { spare: 1 / 32, small: 1 / 8 };
+/** The capacity of a spare pool, as a multiple of the main pool's. One reservation may exceed it. */
+const SPARE_SHARE = 1 / 32;
+/**
+ * The largest reservation in the spare pool of a depth, as a multiple of the main pool's capacity. It falls with the
+ * depth, because one tenant can use all spare pools below its own prefix.
+ */
+const largestShareAt = (depth: number): number => [0, 2, 1 / 2][depth] ?? 1 / 8;
 
 export interface Reservation {
   /** Resolves when the bytes are reserved. Null: they are reserved already. */
@@ -34,7 +39,7 @@ export class ReadPool {
   constructor(capacity: number) {
     this.#capacity = capacity;
     this.#main = new FairSemaphore(capacity);
-    this.#spares = Array.from({ length: PREFIX_DEPTH + 1 }, () => new FairSemaphore(capacity * SHARE.spare));
+    this.#spares = Array.from({ length: PREFIX_DEPTH + 1 }, () => new FairSemaphore(capacity * SPARE_SHARE));
   }
 
   get hasWaiters(): boolean {
@@ -44,7 +49,7 @@ export class ReadPool {
   /** @param topic identifies the tenant */
   reserve(topic: string, bytes: number): Reservation {
     const prefixes = prefixesOf(topic);
-    const spare = this.#main.isFull && bytes <= this.#capacity * SHARE.small ? this.#spareFor(prefixes) : undefined;
+    const spare = this.#main.isFull ? this.#spareFor(prefixes, bytes) : undefined;
     if (spare !== undefined) return { turn: spare.reserve(topic, bytes), release: () => spare.release(bytes) };
     const turn = this.#main.reserve(topic, bytes);
     const count = (): void => this.#count(prefixes, bytes);
@@ -56,10 +61,11 @@ export class ReadPool {
     return { turn: turn?.then(count) ?? null, release };
   }
 
-  /** The spare pool for the shortest dominant prefix that is not among `own`, if there is one. */
-  #spareFor(own: readonly string[]): FairSemaphore | undefined {
+  /** The spare pool for the shortest dominant prefix that is not among `own`, if there is one and `bytes` fit. */
+  #spareFor(own: readonly string[], bytes: number): FairSemaphore | undefined {
     const depths = [...this.#dominant].filter(([prefix, depth]) => own[depth] !== prefix).map(([, depth]) => depth);
-    return this.#spares[Math.min(...depths)];
+    const depth = Math.min(...depths);
+    return bytes <= this.#capacity * largestShareAt(depth) ? this.#spares[depth] : undefined;
   }
 
   #count(prefixes: readonly string[], bytes: number): void {

@@ -7,15 +7,18 @@
  */
 import assert from 'node:assert';
 import { QueueError } from '../../core/errors.ts';
+import { KNOBS } from '../../core/knobs.ts';
 import type { Change, TrimmedRange } from '../../storage/store.ts';
-import type { CheckpointRow, KeyOf, PrefixCountRow, Rows } from '../../storage/tables.ts';
+import type { CheckpointRow, KeyOf, PrefixCountRow, Rows, Task } from '../../storage/tables.ts';
 import type { CachedTable } from './cache-entry.ts';
 import { CacheMiss, type LoadRequest } from './cache-miss.ts';
 import { assertCheckpoint, InvariantViolation } from './invariants.ts';
 import type { NameIndex } from './name-index.ts';
 import type { Prefix, Prefixes } from './prefixes.ts';
+import { DecisionTooLargeError } from './read-budget.ts';
 import type { Residents } from './residents.ts';
 import type { Owns, RowCache } from './row-cache.ts';
+import { inlineLength } from './task-row.ts';
 import { Log, type Topic, taskIn } from './topic.ts';
 import { type UndoEntries, UndoLog } from './undo-log.ts';
 
@@ -72,11 +75,20 @@ interface Decision {
   readonly snapshots: Snapshot[];
   readonly topics: Topic[];
   trimmedRows: number;
+  /** How many more bytes of large tasks the decision may rewrite. */
+  rewritableBytes: number;
   /** The first topic that the decision has read. Empty: none. */
   firstTopic: string;
 }
 
-const newDecision = (): Decision => ({ rows: [], snapshots: [], topics: [], trimmedRows: 0, firstTopic: '' });
+const newDecision = (rewritableBytes: number): Decision => ({
+  rows: [],
+  snapshots: [],
+  topics: [],
+  trimmedRows: 0,
+  rewritableBytes,
+  firstTopic: '',
+});
 
 /** For each log or prefix that was changed since the last commit, its row as the store has it. */
 type StoredRows = Map<Log | Prefix, Snapshot['before']>;
@@ -89,7 +101,7 @@ export class State {
   readonly #cache: RowCache;
   readonly #observer: StateObserver;
   readonly #owns: Owns;
-  #decision = newDecision();
+  #decision = newDecision(0);
   /** The changes for the next commit, apart from dirty rows. */
   #unsent = { trimmed: [] as TrimmedRange[], stored: new Map() as StoredRows, topics: new Set<Topic>() };
 
@@ -157,10 +169,13 @@ export class State {
   /**
    * Applies a decision entirely or not at all. If the decision violates an invariant, quarantines that topic and runs
    * the decision again. So a call on several topics still serves the healthy ones.
-   * @throws the decision's own errors; QueueError `topic-damaged` if it changes a quarantined topic
+   * @param maxBytes the most bytes of large tasks to rewrite. A row counts each time that it changes, because a small
+   * call can name one large task a thousand times (Q10)
+   * @throws the decision's own errors; DecisionTooLargeError; QueueError `topic-damaged` if it changes a quarantined
+   * topic
    */
-  attempt<A>(decide: () => A): A | CacheMiss {
-    const decision = newDecision();
+  attempt<A>(decide: () => A, maxBytes = Number.POSITIVE_INFINITY): A | CacheMiss {
+    const decision = newDecision(maxBytes);
     this.#decision = decision;
     let answer: A;
     try {
@@ -171,7 +186,7 @@ export class State {
       const topic = this.topic(error.topic);
       if (topic.damage !== null) throw damageError(topic);
       this.quarantine(topic, error.message);
-      return this.attempt(decide);
+      return this.attempt(decide, maxBytes);
     }
     for (const change of decision.rows) this.#observer.onRowDecided(change);
     for (const topic of decision.topics) {
@@ -218,6 +233,7 @@ export class State {
     assert(row !== null && (after === null || after.version === (before?.version ?? 0) + 1), 'wrong row version');
     const topic = 'topic' in row && table !== 'schedule' ? this.topic(row.topic) : null;
     if (topic !== null) this.#touch(topic);
+    if (before !== null && (table === 'task' || table === 'delayed')) this.#countRewrite(before as Task);
     const cached = this.#cache.adopt(table, row as unknown as KeyOf<T>, before);
     assert(cached?.row === before, 'a decision used an outdated row');
     const { handovers } = this.residents;
@@ -226,6 +242,14 @@ export class State {
     this.#cache.write(cached, after);
     this.#decision.rows.push(change);
     this.#observer.onRowChanged(change);
+  }
+
+  #countRewrite(task: Task): void {
+    const length = inlineLength(task);
+    if (length <= KNOBS.largeRowBytes) return;
+    if (this.#decision.rewritableBytes <= 0)
+      throw new DecisionTooLargeError('a decision rewrites too many large tasks');
+    this.#decision.rewritableBytes -= length;
   }
 
   readonly #restoreRow = ({ table, before, after, stored, handovers }: RowChange): void => {

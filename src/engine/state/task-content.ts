@@ -21,7 +21,7 @@ import {
 import { damageIn } from '../loading/damaged-topics.ts';
 import type { SizedKey } from './cache-miss.ts';
 import type { State } from './state.ts';
-import { isSettled } from './task-row.ts';
+import { isSettled, type LongColumns, memoizedSize } from './task-row.ts';
 
 interface Storage {
   readonly state: State;
@@ -102,13 +102,10 @@ const decodedBytesOf = (content: Content | null): number =>
   );
 
 /** Estimates the memory of a task's content after parsing. */
-export const decodedBytes = (
-  task: Pick<Task, 'payload' | 'metadata'> & Partial<Pick<Task, 'progress' | 'result'>>,
-): number =>
-  decodedBytesOf(task.payload) +
-  decodedBytesOf(task.metadata) +
-  decodedBytesOf(task.progress ?? null) +
-  decodedBytesOf(task.result ?? null);
+export const decodedBytes = memoizedSize(
+  ({ payload, metadata, progress = null, result = null }: LongColumns) =>
+    decodedBytesOf(payload) + decodedBytesOf(metadata) + decodedBytesOf(progress) + decodedBytesOf(result),
+);
 
 /**
  * A leased task whose content is not parsed yet. Parsing happens after the commit, because the parsed content of all

@@ -1,6 +1,7 @@
 /** Pure functions of a task's row: its stage, its next deadline, its size, and its next version. */
 import { DEAD_TIER } from '../../core/bounds.ts';
 import { heapBytesOf, parsingBytes } from '../../core/json.ts';
+import { KNOBS } from '../../core/knobs.ts';
 import type { TopicSettings } from '../../core/settings.ts';
 import { COLUMNS } from '../../storage/row-accessors.ts';
 import { contentBytes, contentGrowth, type Task, type TaskRow } from '../../storage/tables.ts';
@@ -56,13 +57,31 @@ export function taskBytes(task: Pick<Task, 'payload' | 'metadata' | 'messageId' 
   return 120 + contentBytes(payload) + textBytes(metadata) + textBytes(messageId) + textBytes(history);
 }
 
+/** The long columns of a task or a schedule. */
+export type LongColumns = Pick<Task, 'payload' | 'metadata'> & Partial<Pick<Task, 'history' | 'progress' | 'result'>>;
+
+/** The total length of a row's long columns. Unlike the exact sizes below, it does not scan them. */
+export const inlineLength = ({ payload, metadata, history, progress, result }: LongColumns): number =>
+  payload.length + (metadata?.length ?? 0) + (history?.length ?? 0) + (progress?.length ?? 0) + (result?.length ?? 0);
+
+/**
+ * Memoizes a size for each large row. Measuring a row takes up to milliseconds, and a thousand calls can ask about the
+ * same row in one turn of the event loop (Q10).
+ */
+export function memoizedSize<R extends LongColumns>(measure: (row: R) => number): (row: R) => number {
+  const sizes = new WeakMap<R, number>();
+  return (row) => (inlineLength(row) > KNOBS.largeRowBytes ? sizes.getOrInsertComputed(row, measure) : measure(row));
+}
+
 /** Estimates how many bytes of memory a task takes up in the answer to a lease call. */
-export const leasedBytes = (task: Task): number =>
-  taskBytes(task) +
-  contentBytes(task.progress) +
-  contentGrowth(task.payload) +
-  parsingBytes(task.metadata) +
-  parsingBytes(task.progress);
+export const leasedBytes = memoizedSize(
+  (task: Task) =>
+    taskBytes(task) +
+    contentBytes(task.progress) +
+    contentGrowth(task.payload) +
+    parsingBytes(task.metadata) +
+    parsingBytes(task.progress),
+);
 
 const textBytes = (text: string | null): number => (text === null ? 0 : Buffer.byteLength(text));
 
@@ -80,29 +99,20 @@ export const inlineBytes = ({ payload, metadata, messageId, history, progress, r
  * The size of a row, as counted against `KNOBS.stepBytes`. Long texts count with their size as JSON (`jsonBytes`),
  * because the step may write them into a commit.
  */
-export const stepBytes = (task: Task): number =>
-  inlineBytes(task) +
-  growthOf(task.metadata) +
-  growthOf(task.messageId) +
-  growthOfHistory(task.history) +
-  growthOf(task.reason);
+export const stepBytes = memoizedSize(
+  (task: Task) =>
+    inlineBytes(task) +
+    growthOf(task.metadata) +
+    growthOf(task.messageId) +
+    growthOf(task.history) +
+    growthOf(task.reason),
+);
 
 /** `stepBytes` assumes one byte per character for texts up to this length, to avoid serializing them. */
 const SHORT_TEXT = 128;
 
 const growthOf = (text: string | null): number =>
   text === null || text.length <= SHORT_TEXT ? 0 : jsonBytes(text) - text.length;
-
-let lastHistory = { text: '', growth: 0 };
-
-/**
- * Memoizes the last result, because one call can replace a task a thousand times, and each version keeps the history.
- */
-function growthOfHistory(text: string | null): number {
-  if (text === null) return 0;
-  if (text !== lastHistory.text) lastHistory = { text, growth: growthOf(text) };
-  return lastHistory.growth;
-}
 
 /** The size of a text in a commit to a remote store, which is JSON. A control character takes six bytes there. */
 export const jsonBytes = (text: string): number => Buffer.byteLength(JSON.stringify(text));

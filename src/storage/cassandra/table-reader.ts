@@ -227,8 +227,8 @@ function readKeysOf(table: Table, keys: readonly object[]): readonly RowsQuery['
   });
 }
 
-/** The topic or prefix in a key, or an empty text. */
-const nameIn = ({ topic, prefix }: RowsQuery['key']): string => String(topic ?? prefix ?? '');
+/** The part of a key that identifies its tenant, or an empty text. */
+const nameIn = ({ topic, prefix, name }: RowsQuery['key']): string => String(topic ?? prefix ?? name ?? '');
 
 const isPlaceholder = ({ version }: Cells): boolean => version === 0;
 
