@@ -9,7 +9,7 @@ import { invoke, SHARDS } from '../api/operations/index.ts';
 import type { ForwardingKey, LeasedTask, LeaseRequest } from '../api/queue.ts';
 import { allFinished } from '../core/all-finished.ts';
 import { BULK_MS, WAIT_MS } from '../core/bounds.ts';
-import { QueueError } from '../core/errors.ts';
+import { QueueError, UNWANTED } from '../core/errors.ts';
 import { KNOBS } from '../core/knobs.ts';
 import { shardOf } from '../core/message-keys.ts';
 import { isDamageError } from '../engine/state/state.ts';
@@ -35,9 +35,6 @@ import { retryMs } from './triggered-job.ts';
 const ANSWER_MS = 30_000;
 /** The maximum number of attempts to tell a peer that a lease call was abandoned. */
 const ABANDON_ATTEMPTS = 8;
-
-/** The abort reason for a call whose answer nobody awaits. `untilOwned` does not retry such a call (Q10). */
-export const UNWANTED = new Error('the answer is no longer needed');
 
 /** One server's answer to a call that goes to all owners. */
 interface Share<A> {

@@ -2,10 +2,11 @@
 
 import type { FullArgs, Output } from '../api/operations/index.ts';
 import { checkLeaseIds } from '../api/validate.ts';
+import { UNWANTED } from '../core/errors.ts';
 import { parseLeaseToken } from '../core/lease-token.ts';
 import { shardOf } from '../core/message-keys.ts';
 import type { Session } from './membership.ts';
-import { type Router, UNWANTED } from './router.ts';
+import type { Router } from './router.ts';
 
 /**
  * Groups the leases by owner, and watches each group on its owner. The groups stay fixed during the call. If a shard

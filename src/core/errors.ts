@@ -139,3 +139,6 @@ export function invalid(path: string, value: unknown, rule: string, example: str
 export function refused(path: string, message: string): QueueError {
   return new QueueError('invalid-input', `${path || 'input'}: ${message}`, [{ path, message }]);
 }
+
+/** The abort reason for a call whose answer nobody awaits. Such a call is not retried, and builds no answer (Q10). */
+export const UNWANTED = new QueueError('request-timeout', 'The caller no longer waits for the answer');

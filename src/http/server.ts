@@ -7,6 +7,7 @@ import { silentLogger, throttledWarnings } from '../api/logger.ts';
 import type { Queue } from '../api/queue.ts';
 import { definedFields } from '../core/fields.ts';
 import { InFlight } from '../core/in-flight.ts';
+import { countOf } from '../core/json.ts';
 import { REFUSALS } from '../core/refusals.ts';
 import type { PeerAnswers } from '../core/wire.ts';
 import type { App, HttpLogger, RouteContext } from './app.ts';
@@ -124,6 +125,10 @@ const STATUS_TIMEOUT_MS = 2_000;
 const STATUS_CONNECTIONS = 64;
 /** The maximum length of a path parameter. It must fit a task id, which can contain a message id of 2,048 bytes. */
 const MAX_PARAM_LENGTH = 8192;
+/** The maximum number of percent escapes in a path. A name needs at most one for each byte, and an id needs none. */
+const MAX_PATH_ESCAPES = 300;
+/** A path that the router refuses with «a part of the path is too long», without decoding it. */
+const TOO_LONG_PATH = `/v1/topics/${'x'.repeat(MAX_PARAM_LENGTH + 1)}`;
 
 /** Makes a server for a queue. Call `listen` to start it. */
 export async function createServer(queue: Queue, options: ServerOptions = {}): Promise<HttpServer> {
@@ -147,7 +152,7 @@ export async function createServer(queue: Queue, options: ServerOptions = {}): P
   const basePath = options.basePath ?? '';
   const common = {
     ...appOptions(log, budgets, maxBodyBytes, headersTimeout, requestTimeout),
-    rewriteUrl: ({ url = '' }: { readonly url?: string | undefined }) => withoutBase(url, basePath),
+    rewriteUrl: ({ url = '' }: { readonly url?: string | undefined }) => boundEscapes(withoutBase(url, basePath)),
   };
   const secure: FastifyInstance<SecureServer> | null =
     tls === null ? null : Fastify({ ...common, https: { ...common.http, ...httpsOptions(tls, options.handshakeMs) } });
@@ -279,6 +284,15 @@ export const withoutBase = (url: string, base: string): string =>
   base !== '' && url.startsWith(base) && /^[/?]|^$/.test(url.slice(base.length))
     ? url.slice(base.length).replace(/^(?!\/)/, '/')
     : url;
+
+/**
+ * Replaces a URL whose path has too many escapes. The router decodes a path before any key is checked, and thousands of
+ * escapes take it a millisecond and 200 KB (Q10).
+ */
+function boundEscapes(url: string): string {
+  if (url.length <= MAX_PATH_ESCAPES) return url;
+  return countOf(url.split('?', 1)[0]!, '%') > MAX_PATH_ESCAPES ? TOO_LONG_PATH : url;
+}
 
 async function stopServer(
   { waits, answers, presence, readiness }: RouteContext,

@@ -4,7 +4,7 @@ import { createGunzip, type Gunzip, gzipSync } from 'node:zlib';
 import { expect, it, onTestFinished, vi } from 'vitest';
 import type { LeasedTask } from '../../src/api/queue.ts';
 import { KEY_TIME } from '../../src/core/bounds.ts';
-import { QueueError } from '../../src/core/errors.ts';
+import { UNWANTED } from '../../src/core/errors.ts';
 import { Admission } from '../../src/http/overload/admission.ts';
 import { times } from '../support/times.ts';
 import {
@@ -320,15 +320,47 @@ it('a compressed body stops waiting for the decompressor when its client disconn
   await eventually(() => !slot()!.isFull);
 });
 
-it("abandoned settle calls count against their key's memory, until they end", async () => {
-  const { server, queue, port, newKey } = await start({});
-  const [{ key }, finished] = [await newKey({}), Promise.withResolvers<never>()];
-  const settle = vi.spyOn(queue, 'settle').mockReturnValue(finished.promise);
-  const body = `{"ack":[{"leaseId":"unknown","result":[${times(600, () => '{}')}]}]}`;
-  const { socket } = await sendRaw(port, rawRequest('POST /v1/leases/settle', key, body));
-  await eventually(() => settle.mock.calls.length > 0);
+it('a key cannot pile up settle calls by closing their connections, and other keys go on', async () => {
+  const { server, queue, port, newKey, post, good } = await start({});
+  const [{ key }, finished] = [await newKey({}), Promise.withResolvers<void>()];
+  const settle = queue.settle.bind(queue);
+  const hanging = vi
+    .spyOn(queue, 'settle')
+    .mockImplementation((...args) => finished.promise.then(() => settle(...args)));
+  const body = { ack: [{ leaseId: 'unknown' }] };
+  for (let sent = 8; sent <= 256; sent += 8) {
+    const { socket } = await sendRaw(port, rawRequest('POST /v1/leases/settle', key, JSON.stringify(body)).repeat(8));
+    await eventually(() => hanging.mock.calls.length === sent);
+    socket.destroy();
+  }
+  await eventually(() => server.budgets.usage().connections.now === 0);
+  expect((await post('/v1/leases/settle', body, bearer(key))).json).toMatchObject({ code: 'busy' });
+  expect((await good.call('/v1/leases', {})).status).toBe(200);
+  finished.resolve();
+  await eventually(async () => (await post('/v1/leases/settle', body, bearer(key))).status === 200);
+});
+
+it('a wait for a task builds no answer after its client has disconnected', async () => {
+  const { queue, port, newKey } = await start({});
+  const [{ key }, { id }] = [await newKey({}), await queue.enqueue('t', { payload: 1 })];
+  const task = vi.spyOn(queue, 'task');
+  const { socket } = await sendRaw(port, rawRequest(`GET /v1/topics/t/tasks/${id}?waitMs=60000`, key, ''));
+  await eventually(() => task.mock.calls.length > 0);
   socket.destroy();
-  await eventually(() => server.budgets.usage().memory.rest.now > 60_000);
-  finished.reject(new QueueError('store-unavailable'));
-  await eventually(() => server.budgets.usage().memory.rest.now === 0);
+  await expect(task.mock.results[0]!.value).rejects.toBe(UNWANTED);
+});
+
+it('the router decodes the longest name, but no path with more escapes', async () => {
+  const { call, good } = await start({});
+  const detailOf = async (name: string) =>
+    (await call('GET', `/v1/topics/${name}`, { headers: good.headers })).json.detail;
+  expect(await detailOf(`good%2F${'%61'.repeat(250)}`)).not.toContain('too long');
+  expect(await detailOf('%25'.repeat(301))).toContain('too long');
+});
+
+it('a connection may have one request with a long URL, but may not pipeline several', async () => {
+  const { port, newKey } = await start({});
+  const request = rawRequest(`GET /v1/topics?prefix=${'+'.repeat(10_000)}`, (await newKey({})).key, '');
+  await (await sendRaw(port, request)).until(/^HTTP/);
+  expect(await (await sendRaw(port, request.repeat(2))).closed).toBe('');
 });

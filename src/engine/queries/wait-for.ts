@@ -1,6 +1,7 @@
 /** The queries that can wait: for a task to be settled, and for a topic or a prefix to be drained. */
 import type { TaskInfo } from '../../api/queue.ts';
 import { WAIT_MS } from '../../core/bounds.ts';
+import { UNWANTED } from '../../core/errors.ts';
 import { checkTopic, checkTopics, isPrefix } from '../../core/names.ts';
 import { optionalInteger } from '../../core/numbers.ts';
 import type { Engine } from '../engine.ts';
@@ -30,6 +31,7 @@ export async function waitForTask(
   const check = () => engine.execute(isSettled, (settled) => !settled);
   // Calls `getTask` only after the wait. A parsed task held during the wait would use memory outside any budget (Q10).
   await events.until(name, [String(id).slice(0, ULID_LENGTH)], ms, signal, check, Boolean);
+  if (signal?.reason === UNWANTED) throw UNWANTED;
   return getTask(engine, name, id);
 }
 

@@ -48,13 +48,12 @@ const FREE_ANSWER = { bytes: 128 * 1024, factor: 8, bytesOverShare: 4 * 1024 };
 /** A long poll reserves `bytes` of memory for each topic or lease that it watches, unless it watches at most `free`. */
 const WATCHED = { bytes: 400, free: 50 };
 /**
- * The limit on a key's abandoned calls, whose handlers still run although the client has disconnected. At the limit,
- * the server refuses the key's calls to routes without a budget. Nothing else bounds those calls, and a purge or a
- * redrive can run for minutes.
+ * The limits on a key's abandoned calls, whose handlers still run although the client has disconnected. At a limit, the
+ * server refuses the key's new calls of that kind.
+ * - `unbudgeted`: nothing else bounds these calls, and a purge or a redrive can run for minutes.
+ * - `budgeted`: each call holds up to about 100 KB outside the budgets. Otherwise only its connection would bound that.
  */
-const MAX_ABANDONED = 64;
-/** The memory of a request apart from its body. The limit on connections bounds it, until the call is abandoned. */
-const REQUEST_BYTES = 20 * 1024;
+const MAX_ABANDONED = { unbudgeted: 64, budgeted: 256 };
 
 /**
  * An admission holds the reservations of one request, both in the server's budgets and in the account of its key.
@@ -73,8 +72,6 @@ export class Admission {
   #bodyBytes = 0;
   /** The memory of the parsed body, beyond `#bodyBytes`. */
   #parsingBytes = 0;
-  /** The estimated memory of the parsed body that is not reserved, see `FREE_PARSING_BYTES`. */
-  #freeBytes = 0;
   #watchedBytes = 0;
   #answerBytes = 0;
   #enqueued = 0;
@@ -260,8 +257,8 @@ export class Admission {
    */
   work(handler: () => unknown): unknown {
     if (this.#budget !== 'service') this.#checkShare('rest', 0, this.#ownRest);
-    const isUnbudgeted = this.#budget === undefined && this.#account !== this.#budgets.accounts.peers;
-    if (isUnbudgeted && this.#account.abandoned >= MAX_ABANDONED) {
+    const isLimited = this.#budget !== 'service' && this.#account !== this.#budgets.accounts.peers;
+    if (isLimited && this.#account.abandoned >= MAX_ABANDONED[this.#budget === undefined ? 'unbudgeted' : 'budgeted']) {
       this.#budgets.countRefusal('key-share');
       throw new QueueError(
         'busy',
@@ -364,7 +361,6 @@ export class Admission {
       this.#account.add(pool.reason, more);
     }
     [this.#bodyBytes, this.#parsingBytes] = [bodyBytes, own + more - bodyBytes];
-    this.#freeBytes = extra === 0 ? extraBytes : 0;
     this.#releaseIfOver();
   }
 
@@ -378,19 +374,10 @@ export class Admission {
     this.#uncommittedBytes = bytes;
   }
 
-  /** Charges the memory that is free for a connected client. A key can abandon any number of calls (Q10). */
-  #chargeAbandoned(): void {
-    const bytes = REQUEST_BYTES + this.#freeBytes;
-    this.#pool.add(bytes);
-    this.#account.add(this.#pool.reason, bytes);
-    this.#parsingBytes += bytes;
-  }
-
   #releaseIfOver(): void {
     if (!this.#isWorking) this.#setUncommitted(0);
     const isAbandoned = this.#isGone && this.#isWorking;
     this.#account.abandoned += Number(isAbandoned) - Number(this.#isAbandoned);
-    if (isAbandoned && !this.#isAbandoned) this.#chargeAbandoned();
     this.#isAbandoned = isAbandoned;
     if (!this.#isGone || this.#isWorking) return;
     this.#pool.release(this.#bodyBytes + this.#parsingBytes);

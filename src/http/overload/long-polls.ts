@@ -2,6 +2,7 @@ import type { ServerResponse } from 'node:http';
 import type { Socket } from 'node:net';
 import { setImmediate } from 'node:timers/promises';
 import type { FastifyReply } from 'fastify';
+import { UNWANTED } from '../../core/errors.ts';
 import type { Account } from './key-accounts.ts';
 
 /** For this long after a stall, the server may still work on calls that arrived during it. */
@@ -28,13 +29,14 @@ export class LongPolls {
     return this.#stopping;
   }
 
-  /** Runs `wait` as a long poll. Aborts its signal when the client disconnects, or the server stops. */
+  /** Runs `wait` as a long poll. Aborts its signal when the server stops, or with `UNWANTED` on a disconnect. */
   async during<T>(reply: FastifyReply, wait: (signal: AbortSignal) => Promise<T>): Promise<T> {
     const { socket } = reply.request.raw;
     const controller = new AbortController();
-    if (this.#stopping || socket.destroyed) controller.abort();
+    if (socket.destroyed) controller.abort(UNWANTED);
+    else if (this.#stopping) controller.abort();
     this.#open.set(controller, reply.request.caller.account);
-    const removeListener = this.#whenGone(socket, () => controller.abort());
+    const removeListener = this.#whenGone(socket, () => controller.abort(UNWANTED));
     try {
       return await wait(controller.signal);
     } finally {

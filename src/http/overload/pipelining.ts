@@ -15,6 +15,8 @@ import type { LongPolls } from './long-polls.ts';
 const MAX_UNANSWERED = 16;
 /** Once the server holds `total` pipelined requests, the limit for each connection drops to `unanswered`. */
 const CROWDED = { total: 1_024, unanswered: 2 };
+/** A request counts once for each of this many bytes of its URL, because the router decodes it at once. */
+const URL_BYTES = 1_024;
 /** This result of Node's `parser.onIncoming` makes the parser ignore the rest of its buffer. */
 const STOP_PARSING = 2;
 
@@ -25,19 +27,20 @@ export function limitPipelining(server: Server, budgets: Budgets | null, waits: 
   const unanswered = new WeakMap<Socket, number>();
   let pipelined = 0;
 
-  const count = ({ socket }: IncomingMessage, response: ServerResponse): void => {
-    const pending = (unanswered.get(socket) ?? 0) + 1;
-    if (pending > (pipelined < CROWDED.total ? MAX_UNANSWERED : CROWDED.unanswered)) {
+  const count = ({ socket, url = '/' }: IncomingMessage, response: ServerResponse): void => {
+    const [earlier, weight] = [unanswered.get(socket) ?? 0, Math.ceil(url.length / URL_BYTES)];
+    const isPipelined = earlier > 0;
+    if (isPipelined && earlier + weight > (pipelined < CROWDED.total ? MAX_UNANSWERED : CROWDED.unanswered)) {
       if (!socket.destroyed) budgets?.countRefusal('pipelining');
       // Closes without an error answer, which would have to wait in memory behind the earlier answers.
       socket.destroy();
     }
     if (socket.destroyed) return void stopParser(socket);
-    unanswered.set(socket, pending);
-    pipelined += Number(pending > 1);
+    unanswered.set(socket, earlier + weight);
+    pipelined += Number(isPipelined);
     waits.whenOver(response, () => {
-      unanswered.set(socket, unanswered.get(socket)! - 1);
-      pipelined -= Number(pending > 1);
+      unanswered.set(socket, unanswered.get(socket)! - weight);
+      pipelined -= Number(isPipelined);
     });
   };
 

@@ -28,4 +28,12 @@ export function parseQuery(text: string): Record<string, unknown> {
 
 export const isBadQuery = (query: unknown): boolean => (query as { [BAD]?: true })[BAD] === true;
 
-const decode = (text: string): string => decodeURIComponent(text.replaceAll('+', ' '));
+const [PLUS, SPACE] = [0x2b, 0x20];
+
+function decode(text: string): string {
+  if (!text.includes('+')) return decodeURIComponent(text);
+  // Replaces bytes, because `replaceAll` takes a millisecond for a long run of `+`, before any key is checked (Q10).
+  const bytes = Buffer.from(text);
+  for (let at = 0; at < bytes.length; at++) if (bytes[at] === PLUS) bytes[at] = SPACE;
+  return decodeURIComponent(bytes.toString());
+}
