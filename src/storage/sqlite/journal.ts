@@ -39,6 +39,7 @@ const MAX_COMMITS = 1_000;
 const MAX_LENGTH = 8 * 1024 * 1024;
 /** The number of obsolete records that are deleted together, because each deletion writes several pages. */
 const DELETED_TOGETHER = 64;
+const LONG_COLUMNS = ['payload', 'metadata', 'messageId', 'history', 'progress', 'result', 'reason'] as const;
 
 type Row = TaskRow | CheckpointRow;
 type Deferred = { readonly table: Table; readonly before: Row; after: Row };
@@ -197,8 +198,12 @@ export class Journal {
     else {
       group.rows.set(idOf(after), { table, before, after });
       this.#rows++;
-      // Counts only the row's existing content, because `MAX_LENGTH` already bounds the content that updates add.
-      if ('uid' in before) this.#content += contentLength(before);
+    }
+    if (!('uid' in before && 'uid' in after)) return;
+    // Counts new content too. A record has only one copy of equal values, so `MAX_LENGTH` does not bound their memory.
+    for (const column of LONG_COLUMNS) {
+      if (known === undefined) this.#content += heapBytesOf(before[column]);
+      if (after[column] !== before[column]) this.#content += heapBytesOf(after[column]);
     }
   }
 
@@ -239,14 +244,6 @@ function isScattered(changes: readonly RowChange[]): boolean {
   for (const { table, before } of changes) if (table === 'checkpoint' && before !== null) logs++;
   return logs >= RECORD_LOGS;
 }
-
-const contentLength = ({ payload, metadata, messageId, history, progress, reason }: TaskRow): number =>
-  heapBytesOf(payload) +
-  heapBytesOf(metadata) +
-  heapBytesOf(messageId) +
-  heapBytesOf(history) +
-  heapBytesOf(progress) +
-  heapBytesOf(reason);
 
 const mayWait = (table: Table): boolean => table === 'task' || table === 'checkpoint';
 

@@ -140,3 +140,15 @@ test('Q10: the journal is bounded by the size of its rows, also if their updates
   expect(deferred * progress.length).toBeLessThan(18_000_000);
   expect((await tasksOf(opened(copy), 't0')).map(({ attempt }) => attempt)).toEqual(Array(40).fill(7));
 });
+
+test('Q10: the journal is bounded by new content that many rows share in its record', async () => {
+  const path = tempFile();
+  const store = opened(path);
+  await store.commit(firstRows(), []);
+  const progress = JSON.stringify('x'.repeat(60_000));
+  for (const topic of TOPICS) {
+    const updates = (await tasksOf(store, topic)).map((row) => next('task', row, { progress }));
+    await store.commit([...(await touchLogs(store)), ...updates], []);
+  }
+  expect(countIn(afterCrash(path), 'task WHERE progress IS NOT NULL')).toBeGreaterThan(4 * TASKS);
+});
