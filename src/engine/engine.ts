@@ -46,9 +46,9 @@ import { SleepingServices } from './scheduling/sleeping-services.ts';
 import { StepScheduler } from './scheduling/step-scheduler.ts';
 import { type SystemTimer, TimerQueue } from './scheduling/timer-queue.ts';
 import { CacheMiss } from './state/cache-miss.ts';
+import { DecisionTooLargeError } from './state/decision-too-large.ts';
 import { MAX_CACHE_BYTES, MemoryBudget, type MemoryLimits } from './state/memory-budget.ts';
 import { PendingReports } from './state/pending-reports.ts';
-import { DecisionTooLargeError } from './state/read-budget.ts';
 import { Residents } from './state/residents.ts';
 import { State } from './state/state.ts';
 import { withShrinking } from './state/steps.ts';
@@ -247,6 +247,7 @@ export class Engine {
       store: timed,
       state,
       steps: this.steps,
+      isTenantActive: () => env.isTenantActive?.() ?? false,
       isTurnLong: () => env.yieldToEventLoop?.() != null,
       owns: this.owns,
       onLoaded: derived.onLoaded.bind(derived),

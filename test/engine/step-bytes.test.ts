@@ -2,11 +2,15 @@
 import { describe, expect, onTestFinished, test, vi } from 'vitest';
 import type { LeasedTask, TaskInput } from '../../src/api/queue.ts';
 import { formatLeaseToken, parseLeaseToken } from '../../src/core/lease-token.ts';
+import { SlowLoads } from '../../src/engine/loading/slow-loads.ts';
 import type { EngineQueue } from '../../src/engine/queue.ts';
 import { StepScheduler } from '../../src/engine/scheduling/step-scheduler.ts';
+import { CacheMiss, forAll } from '../../src/engine/state/cache-miss.ts';
+import { DecisionTooLargeError } from '../../src/engine/state/decision-too-large.ts';
 import { State } from '../../src/engine/state/state.ts';
 import { MemoryStore } from '../../src/storage/memory.ts';
 import { StoreUnavailableError } from '../../src/storage/store.ts';
+import { setKnobs } from '../simulation/world/knobs.ts';
 import { allPages } from '../support/pages.ts';
 import { ackAll, leasesOf, nackAll, payloadsOf, releaseAll } from '../support/queue.ts';
 import { times } from '../support/times.ts';
@@ -351,4 +355,53 @@ test.each([
   const reads = read.mock.invocationCallOrder.filter((_, at) => read.mock.calls[at]![0] === table);
   expect(reads.length).toBeGreaterThanOrEqual(20);
   expect(turn.mock.calls.filter(([name]) => name?.startsWith('/t')).length).toBeGreaterThanOrEqual(20);
+});
+
+test('a decision stops at its limit even after a cache miss (Q10)', () => {
+  const decide = vi.fn((index: number) => {
+    throw index === 0 ? new CacheMiss([{ topic: 't' }]) : new DecisionTooLargeError();
+  });
+  expect(() => forAll([0, 1, 2, 3], decide)).toThrow(expect.any(CacheMiss));
+  expect(decide).toHaveBeenCalledTimes(2);
+});
+
+test('a call reads no more large rows than it has reserved (Q10)', async () => {
+  const server = new Server();
+  const first = await start(server);
+  const inputs = times(20, (at) => ({ payload, messageId: `m${at}` }));
+  await first.queue.enqueue('t', inputs);
+  await first.queue.stop();
+  const { store, load } = meteredStore(server, true);
+  const queue = await server.startOn(store, { cacheBytes: MB, isTenantActive: () => true });
+  await queue.enqueue(
+    't',
+    inputs.map((input) => ({ ...input, payload: 1, onDuplicate: 'replace' as const })),
+  );
+  expect(load.peakBytes).toBeLessThan(MB);
+});
+
+test('calls that read many small tasks share the read budget (Q10)', async () => {
+  const server = new Server();
+  const first = await start(server);
+  await first.queue.enqueue(
+    't',
+    times(1_000, () => ({ payload: 'x'.repeat(3_900) })),
+  );
+  const ack: { leaseId: string }[] = [];
+  while (ack.length < 1_000) ack.push(...leasesOf(await first.queue.lease({ max: 1_000 })));
+  await first.queue.stop();
+  const { queue, load } = await start(server);
+  await Promise.all(times(40, () => queue.settle({ ack })));
+  expect(load.peakBytes).toBeLessThan(40 * MB);
+});
+
+test('a batch of topics loads only one step of open tasks together (Q10)', async () => {
+  const [server, topics] = [await started(), namesOf('t', 10)];
+  await fill(server.queue, topics, 400);
+  for (const topic of topics) await server.queue.lease({ topics: [topic], max: 400, leaseMs: 3_600_000 });
+  setKnobs({ stepBytes: 100_000 });
+  const slowLoads = vi.spyOn(SlowLoads.prototype, 'start');
+  const queue = await server.restart();
+  for (const topic of topics) expect((await queue.topic(topic)).counts.leased).toBe(400);
+  expect(slowLoads.mock.calls.length).toBeGreaterThan(5);
 });

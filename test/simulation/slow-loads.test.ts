@@ -59,6 +59,17 @@ test('a topic stays available if a hand-over of another shard discards its slow 
     expect(await leasing).toHaveLength(1);
   }));
 
+test('calls that wait for the same slow load resume in steps if the turn of the event loop is long', () =>
+  withSlowTopic(async (queue) => {
+    const execute = vi.spyOn(Engine.prototype, 'execute');
+    await fill(queue, ['other']);
+    const { env, steps } = execute.mock.contexts[0] as Engine;
+    Object.assign(env, { yieldToEventLoop: () => Promise.resolve() });
+    const turn = vi.spyOn(steps, 'turn');
+    await Promise.all(Array.from({ length: 50 }, () => queue.topic('slow')));
+    expect(turn.mock.calls.filter(([name]) => name === '/slow').length).toBeGreaterThanOrEqual(50);
+  }));
+
 test('a call that waits for memory between a slow load and a read of large rows does not livelock', async () => {
   const execute = vi.spyOn(Engine.prototype, 'execute');
   const knobs = { largeRowBytes: 0, leastReservedBytes: 1, readPoolBytes: 1 };

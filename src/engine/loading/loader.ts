@@ -53,6 +53,9 @@ const MAX_CHECKPOINTS = 100;
  */
 const LOADING_TOPIC_BYTES = 8 * 1024;
 
+/** The estimated memory of the read of one log's open tasks, while it waits for its turn. */
+const LOADING_LOG_BYTES = 4 * 1024;
+
 const PAGE_RETRY_MS = 500;
 
 /** The rows of a topic that one read returns. */
@@ -92,6 +95,8 @@ interface LoaderContext extends SlowLoadContext {
   readonly owns: Owns;
   /** Whether calls have blocked the event loop for so long that more work must wait. */
   isTurnLong(): boolean;
+  /** See `Environment.isTenantActive`. */
+  isTenantActive(): boolean;
   /** Runs when a topic has become resident. */
   onLoaded(topic: Topic, open: OpenTasksByTier): void;
 }
@@ -131,9 +136,12 @@ export class Loader {
    */
   async load(requests: readonly LoadRequest[], maxBytes = Number.POSITIVE_INFINITY): Promise<number> {
     const loaded = { bytes: 0, maxBytes };
+    const isShared = requests.some((request) => this.#isShared(request));
     const topics = requests.filter((request) => 'topic' in request);
     const others = mergedByTable(requests).map((request) => this.#load(request, loaded));
     await Promise.all(topics.length === 0 ? others : [this.#loadRequested(topics), ...others]);
+    // Calls that share a load resume together, and their decisions would stall the server (Q10).
+    if (isShared && this.#context.isTurnLong()) await this.#turn(topicOf(requests));
     return loaded.bytes;
   }
 
@@ -205,11 +213,25 @@ export class Loader {
     return bytes;
   }
 
-  /** The estimated memory of the topics that these requests will load. */
-  topicBytesOf(requests: readonly LoadRequest[]): number {
-    return (
-      requests.filter((request) => 'topic' in request && !this.awaitsSlowLoad(request)).length * LOADING_TOPIC_BYTES
-    );
+  /** The estimated memory of the topics and small tasks that these requests will load. One call can name thousands. */
+  smallBytesOf(requests: readonly LoadRequest[]): number {
+    let bytes = 0;
+    for (const request of requests) {
+      if ('topic' in request) bytes += this.awaitsSlowLoad(request) ? 0 : LOADING_TOPIC_BYTES;
+      else if ('table' in request && (request.table === 'task' || request.table === 'delayed'))
+        bytes += request.keys.length * KNOBS.largeRowBytes;
+    }
+    return bytes;
+  }
+
+  /**
+   * Whether a request waits for something that thousands of calls may wait for: another call's read or write. Without
+   * tenants, only a slow load counts, so that the calls of an embedded publisher keep their order.
+   */
+  #isShared(request: LoadRequest): boolean {
+    if (this.awaitsSlowLoad(request)) return true;
+    if ('table' in request || !this.#context.isTenantActive()) return false;
+    return 'written' in request ? !request.isOwn : this.#reads.has('log' in request ? request.log : request.topic);
   }
 
   /** Whether a request waits for a slow load that has begun. */
@@ -261,7 +283,7 @@ export class Loader {
     return Promise.all([loading, ...inFlight]);
   }
 
-  /** Reads rows by their keys. It splits large rows into several reads of at most `maxBytes` each. */
+  /** Reads rows by their keys. It splits large rows into several reads, none larger than the call's limit. */
   async #loadKeys(request: KeysRequest, loaded: LoadedBytes): Promise<void> {
     const { store, state } = this.#context;
     const { table, keys } = request as { readonly table: CachedTable; readonly keys: readonly never[] };
@@ -279,7 +301,7 @@ export class Loader {
             loaded.bytes += sizeIfLarge(state.residents.cache.adopt(table, key, rows[index] ?? null));
         },
       );
-    const maxBytes = store.shards > 1 ? Math.min(KNOBS.stepBytes, KNOBS.transferBytes) : KNOBS.stepBytes;
+    const maxBytes = Math.min(loaded.maxBytes, KNOBS.stepBytes, store.shards > 1 ? KNOBS.transferBytes : Infinity);
     const loadOfTopics = (some: readonly never[]) => locateDamage(some, load);
     for (let from = 0; from < keys.length && (from === 0 || loaded.bytes < loaded.maxBytes);) {
       const step = withinBytes(keys.slice(from), (key) => this.#largeBytesOfKey(table, key), maxBytes);
@@ -386,9 +408,11 @@ export class Loader {
   async #loadTopics(names: readonly string[]): Promise<void> {
     const readQuick = async () => {
       const topics = await this.readTopics(names);
-      return Promise.all(
-        topics.map(async (topic) => [topic, isQuick(topic) ? await this.#readOpen(topic) : null] as const),
-      );
+      const { quick, bytes } = quickAmong(topics);
+      const release = bytes === 0 ? null : await reserve(this.budget.quickLoads, names[0]!, bytes);
+      const read = async (topic: StoredTopic) =>
+        [topic, quick.has(topic) ? await this.#readOpen(topic) : null] as const;
+      return Promise.all(topics.map(read)).finally(release);
     };
     await this.#read(
       'topic',
@@ -563,8 +587,30 @@ const hasOpenTasks = (log: CheckpointRow): boolean => log.completionCursor < log
 const pagesOfOpenTasks = (log: CheckpointRow): number =>
   openRangesOf(log).reduce((pages, { from, to }) => pages + Math.ceil((to - from) / KNOBS.readAheadTasks), 0);
 
-const isQuick = ({ checkpoints }: StoredTopic): boolean =>
-  checkpoints.every((log) => !hasOpenTasks(log) || pagesOfOpenTasks(log) <= KNOBS.quickPages);
+/** An upper bound for the memory that the open tasks of a topic take while they load. */
+const openBytesOf = ({ checkpoints }: StoredTopic): number =>
+  checkpoints.filter(hasOpenTasks).reduce((bytes, log) => {
+    const ids = openRangesOf(log).reduce((sum, { from, to }) => sum + to - from, 0);
+    return bytes + LOADING_LOG_BYTES + ids * OPEN_TASK_BYTES;
+  }, 0);
+
+/**
+ * Selects the topics that load together with their batch: those with few open tasks, up to the bytes of one step. The
+ * others become slow loads.
+ * @returns these topics, and their memory beyond the `LOADING_TOPIC_BYTES` that the call has reserved for each
+ */
+function quickAmong(topics: readonly StoredTopic[]): { quick: ReadonlySet<StoredTopic>; bytes: number } {
+  const quick = new Set<StoredTopic>();
+  let bytes = 0;
+  for (const topic of topics) {
+    if (topic.checkpoints.some((log) => hasOpenTasks(log) && pagesOfOpenTasks(log) > KNOBS.quickPages)) continue;
+    const more = Math.max(0, openBytesOf(topic) - LOADING_TOPIC_BYTES);
+    if (more > 0 && bytes >= KNOBS.stepBytes) continue;
+    bytes += more;
+    quick.add(topic);
+  }
+  return { quick, bytes };
+}
 
 const sizeIfLarge = (entry: { readonly bytes: number } | null): number =>
   entry !== null && entry.bytes > ROW_BYTES + KNOBS.largeRowBytes ? entry.bytes : 0;

@@ -8,7 +8,7 @@
 import { QueueError } from '../../core/errors.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import type { CacheMiss, LoadRequest } from '../state/cache-miss.ts';
-import { DecisionTooLargeError } from '../state/read-budget.ts';
+import { DecisionTooLargeError } from '../state/decision-too-large.ts';
 import type { Reservation } from '../state/read-pool.ts';
 import type { Pin, RowCache } from '../state/row-cache.ts';
 import type { Loader } from './loader.ts';
@@ -103,7 +103,7 @@ export class WorkingSet {
     if (missingBytes > 0 && this.#loadedBytes >= this.#maxBytes)
       throw new DecisionTooLargeError(`a decision needs more than ${this.#maxBytes} bytes of large rows`);
     const rowBytes = missingBytes === 0 ? 0 : Math.min(this.#maxBytes, this.#loadedBytes + missingBytes);
-    return rowBytes + this.#loader.topicBytesOf(requests);
+    return rowBytes + this.#loader.smallBytesOf(requests);
   }
 
   /** Grows the reservation to at least `bytes`. @returns a promise if the call must wait for that memory */

@@ -4,6 +4,7 @@
  */
 import type { KeyOf } from '../../storage/tables.ts';
 import type { CachedTable } from './cache-entry.ts';
+import { DecisionTooLargeError } from './decision-too-large.ts';
 import type { Log } from './topic.ts';
 
 /** Asks for rows of one table by their keys. */
@@ -85,6 +86,8 @@ export function forAll<I, R>(items: readonly I[], decide: (item: I, index: numbe
       // Ignores errors after the first cache miss. The item that missed may have left half-done changes, which can make
       // later items fail. A real error is thrown again when the decision reruns.
       else if (requests.length === 0) throw error;
+      // Stops at the limit of the decision, because each further item could cost as much as those before (Q10).
+      else if (error instanceof DecisionTooLargeError) throw new CacheMiss(requests);
       return undefined as never;
     }
   });

@@ -28,6 +28,8 @@ export class ReadBudget {
   readonly rows = new ReadPool(KNOBS.readPoolBytes);
   /** The pool for the ids of open tasks, while a topic with many of them loads (`loading/slow-loads.ts`). */
   readonly slowLoads = new ReadPool(KNOBS.readPoolBytes);
+  /** Like `slowLoads`, for the topics that load together with their batch. These loads end soon. */
+  readonly quickLoads = new ReadPool(KNOBS.readPoolBytes);
   /** The pool for the open tasks that the load of a topic reads. */
   readonly topics = new ReadPool(KNOBS.readPoolBytes);
   /** The size of the leased rows that wait to be decoded. While it is high, lease calls get fewer tasks. */
@@ -88,12 +90,4 @@ export async function withDecoding<T>(
   } finally {
     if (release !== null) env.soon(release);
   }
-}
-
-/**
- * Thrown if a decision would load, rewrite or write too many bytes. `Engine.executeInSteps` then decides fewer
- * items at once.
- */
-export class DecisionTooLargeError extends Error {
-  override readonly name = 'DecisionTooLargeError';
 }

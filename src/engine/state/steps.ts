@@ -7,7 +7,7 @@
  */
 import { KNOBS } from '../../core/knobs.ts';
 import type { CheckpointRow, KeyOf } from '../../storage/tables.ts';
-import { DecisionTooLargeError } from './read-budget.ts';
+import { DecisionTooLargeError } from './decision-too-large.ts';
 import type { Log, Topic } from './topic.ts';
 
 type RowSizes = Pick<CheckpointRow, 'largeBytes' | 'largeUntil'>;

@@ -103,8 +103,12 @@ const decodedBytesOf = (content: Content | null): number =>
 
 /** Estimates the memory of a task's content after parsing. */
 export const decodedBytes = memoizedSize(
-  ({ payload, metadata, progress = null, result = null }: LongColumns) =>
-    decodedBytesOf(payload) + decodedBytesOf(metadata) + decodedBytesOf(progress) + decodedBytesOf(result),
+  ({ payload, metadata, history = null, progress = null, result = null }: LongColumns) =>
+    decodedBytesOf(payload) +
+    decodedBytesOf(metadata) +
+    decodedBytesOf(history) +
+    decodedBytesOf(progress) +
+    decodedBytesOf(result),
 );
 
 /**
