@@ -335,8 +335,8 @@ export class Engine {
         } else {
           workingSet ??= new WorkingSet(loader, state.residents.cache, maxBytes);
           await workingSet.load(answer);
-          // Yields after many loads. SQLite answers synchronously, so a long chain of reads would block the event loop.
-          if (loads > KNOBS.usualLoads) await this.env.yieldToEventLoop?.();
+          // Treats a long chain of loads as long work. SQLite answers synchronously, so it would block the event loop.
+          if (loads > KNOBS.usualLoads) await loader.yieldIfTurnIsLong(answer.topic);
           if (pacer !== undefined) await pacer.beforeRerun(workingSet.reservedBytes);
         }
         checkClock?.();

@@ -2,6 +2,7 @@
 import { describe, expect, onTestFinished, test, vi } from 'vitest';
 import type { LeasedTask, TaskInput } from '../../src/api/queue.ts';
 import { formatLeaseToken, parseLeaseToken } from '../../src/core/lease-token.ts';
+import { Engine } from '../../src/engine/engine.ts';
 import { SlowLoads } from '../../src/engine/loading/slow-loads.ts';
 import type { EngineQueue } from '../../src/engine/queue.ts';
 import { StepScheduler } from '../../src/engine/scheduling/step-scheduler.ts';
@@ -404,4 +405,22 @@ test('a batch of topics loads only one step of open tasks together (Q10)', async
   const queue = await server.restart();
   for (const topic of topics) expect((await queue.topic(topic)).counts.leased).toBe(400);
   expect(slowLoads.mock.calls.length).toBeGreaterThan(5);
+});
+
+test('a call that has loaded its limit of large rows still loads small rows together', async () => {
+  const server = new Server();
+  const { queue } = await start(server);
+  await queue.enqueue('large', { payload });
+  await fill(queue, ['small'], 50);
+  await queue.stop();
+  const executions = vi.spyOn(Engine.prototype, 'execute');
+  await (await start(server)).queue.topic('large');
+  const engine = executions.mock.contexts.at(-1) as Engine;
+  const keysOf = (topic: string, count: number) => times(count, (id) => ({ topic, tier: 5, id }));
+  const decide = vi.fn(() => [
+    engine.state.all('task', keysOf('large', 1)),
+    engine.state.all('task', keysOf('small', 50)),
+  ]);
+  await engine.execute(decide, undefined, { maxBytes: 1_000 });
+  expect(decide.mock.calls.length).toBeLessThan(6);
 });

@@ -141,8 +141,13 @@ export class Loader {
     const others = mergedByTable(requests).map((request) => this.#load(request, loaded));
     await Promise.all(topics.length === 0 ? others : [this.#loadRequested(topics), ...others]);
     // Calls that share a load resume together, and their decisions would stall the server (Q10).
-    if (isShared && this.#context.isTurnLong()) await this.#turn(topicOf(requests));
+    if (isShared) await this.yieldIfTurnIsLong(topicOf(requests));
     return loaded.bytes;
+  }
+
+  /** Waits for a step of the topic's tenant, if calls have blocked the event loop for long. */
+  yieldIfTurnIsLong(topic: string): Promise<void> | null {
+    return this.#context.isTurnLong() ? this.#turn(topic) : null;
   }
 
   /** Makes the root prefix of a shard resident, unless the shard goes to another server meanwhile. */
@@ -363,8 +368,8 @@ export class Loader {
    * logs can begin their reads together. So once the loop's turn is long, each further read waits for a step (Q10).
    */
   #readPage<T>(topic: string, bytes: number, read: () => Promise<T>): Promise<T> {
-    const { store, isTurnLong } = this.#context;
-    return store.shards === 1 && isTurnLong() ? this.#turn(topic).then(read) : this.#transfer(topic, bytes, read);
+    if (this.#context.store.shards > 1) return this.#transfer(topic, bytes, read);
+    return this.yieldIfTurnIsLong(topic)?.then(read) ?? read();
   }
 
   /**

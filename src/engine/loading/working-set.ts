@@ -57,7 +57,7 @@ export class WorkingSet {
     const turn = this.#reserve(miss.topic, this.#bytesNeededFor(requests));
     if (turn !== null) return this.#waitForMemory(turn);
     if (this.#pin === null || this.#pin.isBroken) this.#pin = this.#cache.pin();
-    this.#loadedBytes += await this.#loader.load(requests, this.#maxBytes - this.#loadedBytes);
+    this.#loadedBytes += await this.#loader.load(requests, Math.max(0, this.#maxBytes - this.#loadedBytes));
   }
 
   /** Lets the cache evict the rows. */
