@@ -7,7 +7,6 @@ import { silentLogger, throttledWarnings } from '../api/logger.ts';
 import type { Queue } from '../api/queue.ts';
 import { definedFields } from '../core/fields.ts';
 import { InFlight } from '../core/in-flight.ts';
-import { countOf } from '../core/json.ts';
 import { REFUSALS } from '../core/refusals.ts';
 import type { PeerAnswers } from '../core/wire.ts';
 import type { App, HttpLogger, RouteContext } from './app.ts';
@@ -25,6 +24,7 @@ import { logRequests, measureRequests } from './observability/request-log.ts';
 import { readStatus, StatusCache } from './observability/status-page.ts';
 import { traceRequests } from './observability/tracing.ts';
 import { describeApi } from './openapi.ts';
+import { refuseInTurn } from './overload/admission.ts';
 import { Budgets } from './overload/budgets.ts';
 import { Connections } from './overload/connections.ts';
 import { Accounts } from './overload/key-accounts.ts';
@@ -38,6 +38,7 @@ import { SlowReaders } from './overload/slow-readers.ts';
 import { readsJson } from './parsing/body.ts';
 import { BoundedRequest } from './parsing/bounded-request.ts';
 import { parseQuery } from './parsing/query.ts';
+import { MAX_PARAM_LENGTH, routableUrl } from './parsing/url.ts';
 import { validatorCompiler } from './parsing/validation.ts';
 import { backupRoute } from './routes/backup.ts';
 import { clusterRoute } from './routes/cluster.ts';
@@ -123,12 +124,6 @@ const MAX_HEADER_BYTES = 16 * 1024;
 /** Limits of the server that serves only the status page. */
 const STATUS_TIMEOUT_MS = 2_000;
 const STATUS_CONNECTIONS = 64;
-/** The maximum length of a path parameter. It must fit a task id, which can contain a message id of 2,048 bytes. */
-const MAX_PARAM_LENGTH = 8192;
-/** The maximum number of percent escapes in a path. A name needs at most one for each byte, and an id needs none. */
-const MAX_PATH_ESCAPES = 300;
-/** A path that the router refuses with «a part of the path is too long», without decoding it. */
-const TOO_LONG_PATH = `/v1/topics/${'x'.repeat(MAX_PARAM_LENGTH + 1)}`;
 
 /** Makes a server for a queue. Call `listen` to start it. */
 export async function createServer(queue: Queue, options: ServerOptions = {}): Promise<HttpServer> {
@@ -151,8 +146,9 @@ export async function createServer(queue: Queue, options: ServerOptions = {}): P
   const tls = options.tls ?? null;
   const basePath = options.basePath ?? '';
   const common = {
-    ...appOptions(log, budgets, maxBodyBytes, headersTimeout, requestTimeout),
-    rewriteUrl: ({ url = '' }: { readonly url?: string | undefined }) => boundEscapes(withoutBase(url, basePath)),
+    ...appOptions(log, budgets, maxBodyBytes, headersTimeout, requestTimeout, basePath),
+    frameworkErrors: (error: FastifyError, request: FastifyRequest, reply: FastifyReply): void =>
+      refuseInTurn(context, reply.raw, () => answerError(error, request, reply, log)),
   };
   const secure: FastifyInstance<SecureServer> | null =
     tls === null ? null : Fastify({ ...common, https: { ...common.http, ...httpsOptions(tls, options.handshakeMs) } });
@@ -233,7 +229,7 @@ export function createStatusServer(
   app.server.maxConnections = STATUS_CONNECTIONS;
   app.setValidatorCompiler(validatorCompiler([]));
   handleErrors(app, log);
-  guardRequests(app, { isStopping: () => false }, options);
+  guardRequests(app, null, options);
   const waits = new LongPolls();
   limitPipelining(app.server, budgets, waits);
   statusRoute(app, waits, statusCache(queue, budgets, logLinesDropped));
@@ -255,7 +251,9 @@ const appOptions = (
   bodyLimit: number,
   headersTimeout: number,
   requestTimeout: number,
+  basePath = '',
 ) => ({
+  rewriteUrl: ({ url }: { readonly url?: string | undefined }) => routableUrl(url, basePath),
   bodyLimit,
   // Disables Fastify's own 503 during a shutdown, because `guardRequests` answers with a problem document instead.
   return503OnClosing: false,
@@ -278,21 +276,6 @@ const statusCache = (queue: Queue, budgets: Budgets | null, logLinesDropped: (()
   new StatusCache(() =>
     readStatus(queue, definedFields({ budgets: budgets?.usage(), logLinesDropped: logLinesDropped?.() })),
   );
-
-/** Removes the base path from the URL of a request. */
-export const withoutBase = (url: string, base: string): string =>
-  base !== '' && url.startsWith(base) && /^[/?]|^$/.test(url.slice(base.length))
-    ? url.slice(base.length).replace(/^(?!\/)/, '/')
-    : url;
-
-/**
- * Replaces a URL whose path has too many escapes. The router decodes a path before any key is checked, and thousands of
- * escapes take it a millisecond and 200 KB (Q10).
- */
-function boundEscapes(url: string): string {
-  if (url.length <= MAX_PATH_ESCAPES) return url;
-  return countOf(url.split('?', 1)[0]!, '%') > MAX_PATH_ESCAPES ? TOO_LONG_PATH : url;
-}
 
 async function stopServer(
   { waits, answers, presence, readiness }: RouteContext,

@@ -9,7 +9,7 @@ import { QueueError } from '../core/errors.ts';
 import { PEER_PATH } from '../core/wire.ts';
 import { httpsOptions, type ServerTls } from './auth/tls-handshakes.ts';
 import { problemHeaders, problemOf } from './errors/problem.ts';
-import { withoutBase } from './server.ts';
+import { routableUrl } from './parsing/url.ts';
 
 /** No budget exists yet, so these two limits bound the listener (Q10). */
 const MAX_CONNECTIONS = 1_000;
@@ -31,7 +31,7 @@ interface StartupOptions {
 export async function listenDuringStartup({ host, port, basePath, tls }: StartupOptions): Promise<() => void> {
   const server = tls === null ? http.createServer() : https.createServer(httpsOptions(tls));
   server.on('request', (request, response) => {
-    const [status, body, headers] = answerTo(withoutBase(request.url ?? '', basePath).split('?', 1)[0]!);
+    const [status, body, headers] = answerTo(routableUrl(request.url, basePath).split('?', 1)[0]!);
     // Answers after the whole request. Closing a connection with unread data could lose the answer.
     request.resume().on('end', () => {
       response.writeHead(status, { ...headers, connection: 'close' }).end(JSON.stringify(body));

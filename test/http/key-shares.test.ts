@@ -6,6 +6,7 @@ import type { LeasedTask } from '../../src/api/queue.ts';
 import { KEY_TIME } from '../../src/core/bounds.ts';
 import { UNWANTED } from '../../src/core/errors.ts';
 import { Admission } from '../../src/http/overload/admission.ts';
+import { KeyScheduler } from '../../src/http/overload/key-scheduler.ts';
 import { times } from '../support/times.ts';
 import {
   bearer,
@@ -336,6 +337,7 @@ it('a key cannot pile up settle calls by closing their connections, and other ke
   await eventually(() => server.budgets.usage().connections.now === 0);
   expect((await post('/v1/leases/settle', body, bearer(key))).json).toMatchObject({ code: 'busy' });
   expect((await good.call('/v1/leases', {})).status).toBe(200);
+  expect((await post('/v1/leases', {}, bearer(key))).status).toBe(200);
   finished.resolve();
   await eventually(async () => (await post('/v1/leases/settle', body, bearer(key))).status === 200);
 });
@@ -363,4 +365,26 @@ it('a connection may have one request with a long URL, but may not pipeline seve
   const request = rawRequest(`GET /v1/topics?prefix=${'+'.repeat(10_000)}`, (await newKey({})).key, '');
   await (await sendRaw(port, request)).until(/^HTTP/);
   expect(await (await sendRaw(port, request.repeat(2))).closed).toBe('');
+});
+
+it('the router gets only the path of an absolute URL', async () => {
+  const { port } = await start({});
+  const parse = vi.spyOn(URL, 'parse');
+  const raw = await sendRaw(port, rawHead('GET http://example.test/healthz'));
+  expect(await raw.until(/^HTTP.*\r\n/)).toMatch(/^HTTP\/1\.1 200 /);
+  expect(parse).not.toHaveBeenCalled();
+});
+
+it.each([
+  ['GET /healthz', [], 200],
+  ['GET /%zz', [], 400],
+  ['POST /v1/leases', ['Origin: http://other.test'], 403],
+])('in a flood, %s waits in the key scheduler', async (line, headers, status) => {
+  const { port } = await start({});
+  const isFree = vi.spyOn(KeyScheduler.prototype, 'hasTimeForProbe').mockReturnValue(false);
+  const queued = vi.spyOn(KeyScheduler.prototype, 'queue');
+  onTestFinished(() => void [isFree, queued].map((spy) => spy.mockRestore()));
+  const raw = await sendRaw(port, rawHead(line, ...headers));
+  expect(await raw.until(/^HTTP.*\r\n/)).toContain(` ${status} `);
+  expect(queued).toHaveBeenCalled();
 });

@@ -1,8 +1,10 @@
 /** Protects the server from web pages (DNS rebinding, CSRF), and refuses API calls during a shutdown. */
 import type { IncomingHttpHeaders } from 'node:http';
 import { isIP } from 'node:net';
+import type { FastifyRequest } from 'fastify';
 import { QueueError } from '../../core/errors.ts';
 import type { App, RouteContext } from '../app.ts';
+import { refuseInTurn } from '../overload/admission.ts';
 
 /**
  * The values of the Host header that a server accepts beside the loopback names. The check prevents DNS rebinding, in
@@ -17,29 +19,31 @@ export interface HostRules {
   readonly allowedHosts?: readonly string[];
 }
 
-/** Checks every request before its body is read. */
-export function guardRequests(app: App, { isStopping }: Pick<RouteContext, 'isStopping'>, hosts: HostRules): void {
+/** Checks every request before its body is read. @param context null: the server serves only the status page */
+export function guardRequests(app: App, context: RouteContext | null, hosts: HostRules): void {
   app.addHook('onRequest', (request, reply, done) => {
-    const { headers } = request;
-    // Peer routes skip the Host check, because peers may use any host name. The peer secret protects them.
-    const isForPeers = request.routeOptions.config.access === 'servers';
     reply.headers(SECURITY_HEADERS);
-    if (headers.host === undefined && request.raw.httpVersion === '1.1') {
-      done(
-        new QueueError(
-          'invalid-input',
-          'The request has no Host header, which HTTP/1.1 requires (RFC 9112, section 3.2)',
-        ),
-      );
-    } else if (headers.host !== undefined && !isForPeers && !acceptsHost(hosts, headers.host)) {
-      done(new QueueError('forbidden', FOREIGN_HOST));
-    } else if (!isSafe(request.method) && isCrossOrigin(headers)) {
-      // Prevents CSRF: any web page can make a browser send a bodiless POST to this server, without a CORS preflight.
-      done(new QueueError('forbidden', 'The server refuses changes from web pages of other origins'));
-    } else if (isStopping() && request.url.startsWith('/v1/')) {
-      done(new QueueError('shutting-down'));
-    } else done();
+    const refusal = refusalOf(request, hosts, context?.isStopping() ?? false);
+    if (refusal === null || context === null) done(refusal ?? undefined);
+    else refuseInTurn(context, reply.raw, () => done(refusal));
   });
+}
+
+function refusalOf(request: FastifyRequest, hosts: HostRules, isStopping: boolean): QueueError | null {
+  const { headers, raw, routeOptions } = request;
+  if (headers.host === undefined && raw.httpVersion === '1.1')
+    return new QueueError(
+      'invalid-input',
+      'The request has no Host header, which HTTP/1.1 requires (RFC 9112, section 3.2)',
+    );
+  // Peer routes skip the Host check, because peers may use any host name. The peer secret protects them.
+  if (headers.host !== undefined && routeOptions.config.access !== 'servers' && !acceptsHost(hosts, headers.host))
+    return new QueueError('forbidden', FOREIGN_HOST);
+  // Prevents CSRF: any web page can make a browser send a bodiless POST to this server, without a CORS preflight.
+  if (!isSafe(request.method) && isCrossOrigin(headers))
+    return new QueueError('forbidden', 'The server refuses changes from web pages of other origins');
+  // Tests the route if there is one, because the URL may have escapes.
+  return isStopping && (routeOptions.url ?? request.url).startsWith('/v1/') ? new QueueError('shutting-down') : null;
 }
 
 /** These headers disable content sniffing, caching and the Referer header, so that payloads and URLs do not leak. */

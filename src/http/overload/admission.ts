@@ -16,7 +16,8 @@ import type { LongPolls } from './long-polls.ts';
  * - `forward` memory for input, for a peer's enqueue or long poll;
  * - `lease`   tasks;
  * - `settle`  none. A small call of this kind keeps leases alive, so it runs even while its key is paused;
- * - `service` none. Health checks, metrics, the status page and backups also skip the key scheduler.
+ * - `service` none. Health checks, metrics, the status page and backups also skip the key scheduler, unless
+ *             there is a flood of them.
  */
 export type Budget = 'enqueue' | 'publish' | 'forward' | 'lease' | 'settle' | 'service';
 
@@ -49,7 +50,7 @@ const FREE_ANSWER = { bytes: 128 * 1024, factor: 8, bytesOverShare: 4 * 1024 };
 const WATCHED = { bytes: 400, free: 50 };
 /**
  * The limits on a key's abandoned calls, whose handlers still run although the client has disconnected. At a limit, the
- * server refuses the key's new calls of that kind.
+ * server refuses the key's new calls of that `Budget`. So abandoned enqueues do not keep workers from settling.
  * - `unbudgeted`: nothing else bounds these calls, and a purge or a redrive can run for minutes.
  * - `budgeted`: each call holds up to about 100 KB outside the budgets. Otherwise only its connection would bound that.
  */
@@ -112,7 +113,7 @@ export class Admission {
    */
   schedule(proceed: () => void, refuse: (error: Error) => void, hasBegun = false): void {
     const { keyScheduler } = this.#context;
-    if (this.#budget === 'service' || keyScheduler.mayBypass()) proceed();
+    if ((this.#budget === 'service' && keyScheduler.hasTimeForProbe()) || keyScheduler.mayBypass()) proceed();
     else if (this.#isGone) refuse(clientGone());
     else {
       const announced = Number(this.#response.req.headers['content-length']);
@@ -258,7 +259,7 @@ export class Admission {
   work(handler: () => unknown): unknown {
     if (this.#budget !== 'service') this.#checkShare('rest', 0, this.#ownRest);
     const isLimited = this.#budget !== 'service' && this.#account !== this.#budgets.accounts.peers;
-    if (isLimited && this.#account.abandoned >= MAX_ABANDONED[this.#budget === undefined ? 'unbudgeted' : 'budgeted']) {
+    if (isLimited && this.#abandoned >= MAX_ABANDONED[this.#budget === undefined ? 'unbudgeted' : 'budgeted']) {
       this.#budgets.countRefusal('key-share');
       throw new QueueError(
         'busy',
@@ -337,6 +338,11 @@ export class Admission {
     return answerBytes > (fits ? bytes + factor * this.#bodyBytes : bytesOverShare + this.#ownRest);
   }
 
+  /** The number of the key's abandoned calls that use the same budgets as this request. */
+  get #abandoned(): number {
+    return this.#account.abandoned.get(this.#budget) ?? 0;
+  }
+
   get #ownRest(): number {
     return this.#pool === this.#budgets.rest ? this.#bodyBytes + this.#parsingBytes : 0;
   }
@@ -365,6 +371,7 @@ export class Admission {
   }
 
   #urgencyOf(bodyBytes: number): 'urgent' | 'normal' {
+    if (this.#budget === 'service') return 'urgent';
     return this.#budget === 'settle' && bodyBytes <= URGENT_BYTES ? 'urgent' : 'normal';
   }
 
@@ -377,7 +384,8 @@ export class Admission {
   #releaseIfOver(): void {
     if (!this.#isWorking) this.#setUncommitted(0);
     const isAbandoned = this.#isGone && this.#isWorking;
-    this.#account.abandoned += Number(isAbandoned) - Number(this.#isAbandoned);
+    if (isAbandoned !== this.#isAbandoned)
+      this.#account.abandoned.set(this.#budget, this.#abandoned + (isAbandoned ? 1 : -1));
     this.#isAbandoned = isAbandoned;
     if (!this.#isGone || this.#isWorking) return;
     this.#pool.release(this.#bodyBytes + this.#parsingBytes);
@@ -397,6 +405,14 @@ export class Admission {
     this.#enqueued = 0;
     this.#awaits = false;
   }
+}
+
+/**
+ * Runs `refuse` for a request that fails before its admission. A flood of such requests waits in the key scheduler,
+ * like one of health checks (Q10).
+ */
+export function refuseInTurn(context: AdmissionContext, response: ServerResponse, refuse: () => void): void {
+  new Admission(context, context.budgets.accounts.anonymous, 'service', response, 0).schedule(refuse, refuse);
 }
 
 const clientGone = (): QueueError => new QueueError('request-timeout', 'The client has closed the connection');

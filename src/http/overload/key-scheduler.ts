@@ -43,6 +43,8 @@ const ALONE_SLICE_MS = 20;
  * work makes each round take 20 ms.
  */
 const SAVINGS = { share: 1 / 8, maxMs: 20 };
+/** How long requests may skip the scheduler in each turn of the event loop. See `hasTimeForProbe`. */
+const PROBES_MS = 2;
 const EVENT_LOOP = { soon: setImmediate, monotonic: () => performance.now() };
 
 /**
@@ -90,6 +92,7 @@ export class KeyScheduler {
   readonly #onRefusal: () => void;
   readonly #requiresKeys: boolean;
   readonly #endOfLongTurn = eventLoopYielder(ALONE_SLICE_MS);
+  readonly #endOfProbes = eventLoopYielder(PROBES_MS);
   /** The key that `#chargeUntilWait` is timing now. `meter` does not charge it meanwhile, which would count twice. */
   #inSlice: Account | null = null;
   #isRunning = false;
@@ -110,6 +113,14 @@ export class KeyScheduler {
    */
   mayBypass(): boolean {
     return !this.#requiresKeys && this.#backlogged.size === 0 && this.#endOfLongTurn() === null;
+  }
+
+  /**
+   * Whether a health check or a similar request may skip the scheduler. The first in a turn of the event loop always
+   * may. A flood must queue, because anyone can send one.
+   */
+  hasTimeForProbe(): boolean {
+    return this.#endOfProbes() === null;
   }
 
   /** Whether any key with prefixes has called within `ACTIVE_MS`. */

@@ -4,11 +4,15 @@ import { countOf } from '../../core/json.ts';
 import { PEER_CONTENT_TYPE, PEER_OPERATION_HEADER, PEER_PATH, type PeerAnswers } from '../../core/wire.ts';
 import type { App, RouteContext } from '../app.ts';
 import { isFromPeer } from '../auth/access.ts';
+import { refuseInTurn } from '../overload/admission.ts';
 import { readsBytes } from '../parsing/body.ts';
 import { METERED } from './operations.ts';
 
+const ONLY_PEERS = 'Only other servers on the same store can use this address';
+
 /** The route for peers, the other servers on the same keyspace. */
-export function clusterRoute(app: App, { waits, isStopping, keyScheduler }: RouteContext, peers: PeerAnswers): void {
+export function clusterRoute(app: App, context: RouteContext, peers: PeerAnswers): void {
+  const { waits, isStopping, keyScheduler } = context;
   app.register(async (scope) => {
     readsBytes(scope, PEER_CONTENT_TYPE);
     scope.post(
@@ -17,9 +21,9 @@ export function clusterRoute(app: App, { waits, isStopping, keyScheduler }: Rout
         schema: { hide: true },
         config: { access: 'servers' },
         // Checks the secret before the server reads the body.
-        onRequest: (request, _reply, done) => {
+        onRequest: (request, reply, done) => {
           if (isFromPeer(request, peers)) done();
-          else done(new QueueError('unauthenticated', 'Only other servers on the same store can use this address'));
+          else refuseInTurn(context, reply.raw, () => done(new QueueError('unauthenticated', ONLY_PEERS)));
         },
         // A forwarded call waits for a time slice of its API key. Other calls, such as pings, never wait.
         preHandler: ({ caller, admission }, _reply, done) =>
