@@ -117,7 +117,9 @@ export const KNOBS = {
    */
   pinnedBytes: 64 * MIB,
   /** A topic with many open tasks can load slowly. After this time, a batch of topics continues without it. */
-  slowLoadMs: 1_000,
+  slowLoadMs: 250,
+  /** The memory for slow loads that have not ended, about 4,000. Topics beyond it are unavailable for a moment. */
+  pendingLoadBytes: 32 * MIB,
   /**
    * A topic loads separately from its batch if one of its logs has more pages of open tasks than this
    * (`engine/loading/slow-loads.ts`).

@@ -396,11 +396,11 @@ test('calls that read many small tasks share the read budget (Q10)', async () =>
   expect(load.peakBytes).toBeLessThan(40 * MB);
 });
 
-test('a batch of topics loads only one step of open tasks together (Q10)', async () => {
+test('topics load together with their batch only within a budget (Q10)', async () => {
   const [server, topics] = [await started(), namesOf('t', 10)];
   await fill(server.queue, topics, 400);
   for (const topic of topics) await server.queue.lease({ topics: [topic], max: 400, leaseMs: 3_600_000 });
-  setKnobs({ stepBytes: 100_000 });
+  setKnobs({ readPoolBytes: 100_000 });
   const slowLoads = vi.spyOn(SlowLoads.prototype, 'start');
   const queue = await server.restart();
   for (const topic of topics) expect((await queue.topic(topic)).counts.leased).toBe(400);

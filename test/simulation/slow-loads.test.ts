@@ -8,6 +8,7 @@ import type { Knobs } from '../../src/core/knobs.ts';
 import { Engine } from '../../src/engine/engine.ts';
 import { withReserved } from '../../src/engine/state/read-budget.ts';
 import { Residents } from '../../src/engine/state/residents.ts';
+import { TableReader } from '../../src/storage/cassandra/table-reader.ts';
 import { ACTIVE, TIMER } from '../../src/storage/cassandra/wide-tables.ts';
 import { fill, MINUTE, namesOf, work } from '../engine/support/parking.ts';
 import { releaseAll } from '../support/queue.ts';
@@ -69,6 +70,63 @@ test('calls that wait for the same slow load resume in steps if the turn of the 
     await Promise.all(Array.from({ length: 50 }, () => queue.topic('slow')));
     expect(turn.mock.calls.filter(([name]) => name === '/slow').length).toBeGreaterThanOrEqual(50);
   }));
+
+/** Runs a story with 30 evicted topics below `evil/` and one below `good/`. Each has `count` open tasks. */
+function withOpenTopics<T>(count: number, story: (queue: Queue, loop: EventLoop) => Promise<T>, knobs: Partial<Knobs>) {
+  return withSlowTopic(async (queue, loop) => {
+    for (const topic of [...namesOf('evil/', 30), 'good/t']) {
+      await fill(queue, [topic], count);
+      await releaseAll(queue, await queue.lease({ topics: [topic], max: count }));
+    }
+    await loop.sleep(5_000);
+    await fill(queue, ['other']);
+    return story(queue, loop);
+  }, knobs);
+}
+
+/** Makes the reads of open tasks below `evil/` hang. @returns a function that ends the hang */
+function hangEvilLoads(): () => void {
+  const [read, hang] = [TableReader.prototype.range, Promise.withResolvers<void>()];
+  vi.spyOn(TableReader.prototype, 'range').mockImplementation(function (this: TableReader, table, place, ...rest) {
+    const hangs = table === 'task' && (place as { topic: string }).topic.startsWith('evil/');
+    return (hangs ? hang.promise : Promise.resolve()).then(() => read.call(this, table, place, ...rest));
+  });
+  return hang.resolve;
+}
+
+test("a topic with few open tasks does not hold up other tenants' timers if its read takes long", () =>
+  withOpenTopics(
+    1,
+    async (queue, loop) => {
+      for (const topic of [namesOf('evil/', 1)[0]!, 'good/t']) await fill(queue, [topic], 1, { delayMs: 20_000 });
+      await loop.sleep(5_000);
+      await fill(queue, ['other']);
+      const endHang = hangEvilLoads();
+      await loop.sleep(20_000);
+      expect(queue.status().delayed).toBe(1);
+      expect(queue.status().timerLagMs).toBeGreaterThan(0);
+      endHang();
+      await loop.sleep(5_000);
+      expect(queue.status().delayed).toBe(0);
+    },
+    { slowLoadMs: 250 },
+  ));
+
+test("one tenant's pending slow loads are bounded, and another tenant's topic still loads", () =>
+  withOpenTopics(
+    5,
+    async (queue, loop) => {
+      const endHang = hangEvilLoads();
+      const codes: string[] = [];
+      const reads = namesOf('evil/', 30).map((topic) => queue.topic(topic).catch(({ code }) => codes.push(code)));
+      await loop.sleep(1_000);
+      expect(codes).toEqual(Array(20).fill('store-unavailable'));
+      expect((await queue.topic('good/t')).counts.ready).toBe(5);
+      endHang();
+      await Promise.all(reads);
+    },
+    { pendingLoadBytes: 10 * 8 * 1024 },
+  ));
 
 test('a call that waits for memory between a slow load and a read of large rows does not livelock', async () => {
   const execute = vi.spyOn(Engine.prototype, 'execute');

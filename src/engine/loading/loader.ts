@@ -6,11 +6,17 @@
  */
 
 import { pMapIterable } from 'p-map';
-import { pause } from '../../api/environment.ts';
+import { pause, within } from '../../api/environment.ts';
 import { QueueError } from '../../core/errors.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { TransferWindow } from '../../core/transfer-window.ts';
-import { type DelayedPage, delayedPage, PartitionTimeoutError, type Store } from '../../storage/store.ts';
+import {
+  type DelayedPage,
+  delayedPage,
+  PartitionTimeoutError,
+  type Store,
+  StoreUnavailableError,
+} from '../../storage/store.ts';
 import {
   type CheckpointRow,
   DELAYED_TIER,
@@ -56,6 +62,8 @@ const LOADING_TOPIC_BYTES = 8 * 1024;
 /** The estimated memory of the read of one log's open tasks, while it waits for its turn. */
 const LOADING_LOG_BYTES = 4 * 1024;
 
+const TOO_MANY_LOADS = 'failed to load a topic: too many topics with many leases or retries are loading already';
+
 const PAGE_RETRY_MS = 500;
 
 /** The rows of a topic that one read returns. */
@@ -66,6 +74,16 @@ interface StoredTopic {
 }
 
 type OpenTasksByTier = ReadonlyMap<number, LoadedOpenTasks>;
+const NO_OPEN_TASKS: OpenTasksByTier = new Map();
+
+interface LoadingTopic {
+  readonly topic: StoredTopic;
+  /** The read of the open tasks. Null: it has not begun, or is not needed. */
+  reading: Promise<OpenTasksByTier> | null;
+  /** Null: the open tasks are not known yet. */
+  open: OpenTasksByTier | null;
+}
+
 type RowOfPrefix = (key: KeyOf<'prefixCount'>) => PrefixCountRow | null;
 
 /** The tasks of a range of ids. The next range begins at `to`. */
@@ -281,9 +299,14 @@ export class Loader {
     const inFlight = [...shared].map((read) => read.catch(ignoreOtherTopics));
     const unread = names.filter((name) => !this.#reads.has(name));
     if (unread.length === 0) return Promise.all(inFlight);
-    const loading = loadIsolated(unread, String, (some) => this.#loadTopics(some)).finally(() => {
-      for (const name of unread) this.#reads.delete(name);
-    });
+    const refused: string[] = [];
+    const loading = loadIsolated(unread, String, (some) => this.#loadTopics(some, refused))
+      .then(() => {
+        if (refused.length > 0) throw new TopicsUnavailableError(refused, new StoreUnavailableError(TOO_MANY_LOADS));
+      })
+      .finally(() => {
+        for (const name of unread) this.#reads.delete(name);
+      });
     for (const name of unread) this.#reads.set(name, loading);
     return Promise.all([loading, ...inFlight]);
   }
@@ -407,43 +430,63 @@ export class Loader {
   }
 
   /**
-   * Loads topics with their checkpoints, prefixes and open task ids. A topic with many open tasks goes on loading in
-   * the background, so that it does not delay the others (`slow-loads.ts`).
+   * Loads topics with their checkpoints, prefixes and open task ids. A batch can mix tenants, so no topic may hold it
+   * up. A topic whose open tasks are many, or take long to read, goes on loading in the background (`slow-loads.ts`).
+   * @param refused receives the topics that cannot load now, because too many slow loads are pending
    */
-  async #loadTopics(names: readonly string[]): Promise<void> {
-    const readQuick = async () => {
-      const topics = await this.readTopics(names);
-      const { quick, bytes } = quickAmong(topics);
-      const release = bytes === 0 ? null : await reserve(this.budget.quickLoads, names[0]!, bytes);
-      const read = async (topic: StoredTopic) =>
-        [topic, quick.has(topic) ? await this.#readOpen(topic) : null] as const;
-      return Promise.all(topics.map(read)).finally(release);
+  async #loadTopics(names: readonly string[], refused: string[]): Promise<void> {
+    const readQuickly = async (): Promise<readonly LoadingTopic[]> => {
+      const loads = (await this.readTopics(names)).map((topic) => this.#beginLoad(topic));
+      const reads = loads.flatMap(({ reading }) => reading ?? []);
+      if (reads.length > 0) await within(this.#context, KNOBS.slowLoadMs, Promise.all(reads), null);
+      return loads;
     };
     await this.#read(
       'topic',
       names.map((topic) => ({ topic })),
-      () => Promise.all([readQuick(), this.#readPrefixes(names)]),
-      ([topics, rowOfPrefix]) => {
-        for (const [topic, open] of topics) {
-          if (open !== null) this.#adoptTopic(topic, open, rowOfPrefix);
-          else this.slowLoads.start(topic.name, this.#loadSlowly(topic));
+      () => Promise.all([readQuickly(), this.#readPrefixes(names)]),
+      ([loads, rowOfPrefix]) => {
+        for (const load of loads) {
+          if (load.open !== null) this.#adoptTopic(load.topic, load.open, rowOfPrefix);
+          else if (!this.#startSlowLoad(load)) refused.push(load.topic.name);
         }
       },
     );
   }
 
+  /** Begins to read the open tasks of a topic, if they are few and there is memory for them. */
+  #beginLoad(topic: StoredTopic): LoadingTopic {
+    const logs = topic.checkpoints.filter(hasOpenTasks);
+    const load: LoadingTopic = { topic, reading: null, open: logs.length === 0 ? NO_OPEN_TASKS : null };
+    if (logs.length === 0 || logs.some((log) => pagesOfOpenTasks(log) > KNOBS.quickPages)) return load;
+    const bytes = logs.reduce((sum, log) => sum + loadingBytesOf(log), 0);
+    const release = this.budget.quickLoads.tryReserve(topic.name, bytes);
+    if (release !== null)
+      load.reading = this.#readOpen(topic)
+        .then((open) => (load.open = open))
+        .finally(release);
+    return load;
+  }
+
+  /** @returns false if there is no memory for another slow load. One call can start a thousand (Q10) */
+  #startSlowLoad(load: LoadingTopic): boolean {
+    const release = this.budget.pendingLoads.tryReserve(load.topic.name, LOADING_TOPIC_BYTES);
+    if (release !== null) this.slowLoads.start(load.topic.name, this.#loadSlowly(load).finally(release));
+    return release !== null;
+  }
+
   /**
-   * Reads a topic's many open tasks, and then makes the topic resident. The tasks cannot go stale during this long
-   * read, because decisions change only resident topics. So the read needs no cache pin.
+   * Reads a topic's open tasks, and then makes the topic resident. The tasks cannot go stale during this long read,
+   * because decisions change only resident topics. So the read needs no cache pin.
    * @returns false if shards have moved meanwhile
    */
-  async #loadSlowly(topic: StoredTopic): Promise<boolean> {
+  async #loadSlowly({ topic, reading }: LoadingTopic): Promise<boolean> {
     const { residents } = this.#context.state;
     const { handovers } = residents;
     const bytes = topic.checkpoints.reduce((sum, { leased }) => sum + leased, KNOBS.retriesInPlace) * OPEN_TASK_BYTES;
     let isLoaded = false;
     const load = async (): Promise<void> => {
-      const open = await this.#readOpen(topic);
+      const open = await (reading ?? this.#readOpen(topic));
       const adopt = (rowOfPrefix: RowOfPrefix): void => {
         this.#adoptTopic(topic, open, rowOfPrefix);
         isLoaded = true;
@@ -451,7 +494,7 @@ export class Loader {
       while (!isLoaded && handovers === residents.handovers)
         await this.#read('topic', [{ topic: topic.name }], () => this.#readPrefixes([topic.name]), adopt);
     };
-    const release = await reserve(this.budget.slowLoads, topic.name, bytes);
+    const release = reading === null ? await reserve(this.budget.slowLoads, topic.name, bytes) : null;
     await loadIsolated([topic.name], String, load).finally(release);
     return isLoaded;
   }
@@ -592,30 +635,9 @@ const hasOpenTasks = (log: CheckpointRow): boolean => log.completionCursor < log
 const pagesOfOpenTasks = (log: CheckpointRow): number =>
   openRangesOf(log).reduce((pages, { from, to }) => pages + Math.ceil((to - from) / KNOBS.readAheadTasks), 0);
 
-/** An upper bound for the memory that the open tasks of a topic take while they load. */
-const openBytesOf = ({ checkpoints }: StoredTopic): number =>
-  checkpoints.filter(hasOpenTasks).reduce((bytes, log) => {
-    const ids = openRangesOf(log).reduce((sum, { from, to }) => sum + to - from, 0);
-    return bytes + LOADING_LOG_BYTES + ids * OPEN_TASK_BYTES;
-  }, 0);
-
-/**
- * Selects the topics that load together with their batch: those with few open tasks, up to the bytes of one step. The
- * others become slow loads.
- * @returns these topics, and their memory beyond the `LOADING_TOPIC_BYTES` that the call has reserved for each
- */
-function quickAmong(topics: readonly StoredTopic[]): { quick: ReadonlySet<StoredTopic>; bytes: number } {
-  const quick = new Set<StoredTopic>();
-  let bytes = 0;
-  for (const topic of topics) {
-    if (topic.checkpoints.some((log) => hasOpenTasks(log) && pagesOfOpenTasks(log) > KNOBS.quickPages)) continue;
-    const more = Math.max(0, openBytesOf(topic) - LOADING_TOPIC_BYTES);
-    if (more > 0 && bytes >= KNOBS.stepBytes) continue;
-    bytes += more;
-    quick.add(topic);
-  }
-  return { quick, bytes };
-}
+/** An upper bound for the memory that the open tasks of a log take while they load. */
+const loadingBytesOf = (log: CheckpointRow): number =>
+  openRangesOf(log).reduce((bytes, { from, to }) => bytes + (to - from) * OPEN_TASK_BYTES, LOADING_LOG_BYTES);
 
 const sizeIfLarge = (entry: { readonly bytes: number } | null): number =>
   entry !== null && entry.bytes > ROW_BYTES + KNOBS.largeRowBytes ? entry.bytes : 0;

@@ -61,6 +61,8 @@ interface ShardTimers {
   readonly fired: Set<Topic>;
   /** Whether due timers were still unread after the last page. */
   isBehind: boolean;
+  /** The time of the first due timer whose topic a running step loads. Infinity: there is none. */
+  steppingAt: number;
   /** Whether `#storePosition` should try to advance `timersFrom`, because timers at or after that time have fired. */
   hasProgress: boolean;
   /** When the position was last stored, in monotonic time. */
@@ -114,6 +116,7 @@ export class TimerReader {
       loading: new Set<TimerEntry>(),
       firedUpTo: Number.NEGATIVE_INFINITY,
       isBehind: true,
+      steppingAt: NEVER,
       hasProgress: false,
       storePauseMs: isFarBehind ? FIRST_STORE_MS : KNOBS.timerPositionMs,
     };
@@ -135,8 +138,8 @@ export class TimerReader {
 
   /** How long the oldest due timer has waited to be read, in milliseconds. */
   get lagMs(): number {
-    const behind = [...this.#shards.values()].filter(isLagging);
-    return Math.max(0, this.#engine.env.now() - Math.min(this.#pausedAt, ...behind.map(loadedUpTo)));
+    const times = this.#shards.values().map((timers) => (isLagging(timers) ? loadedUpTo(timers) : timers.steppingAt));
+    return Math.max(0, this.#engine.env.now() - Math.min(this.#pausedAt, ...times));
   }
 
   /** Whether topics that were due at a restart or takeover are still not loaded. They may have leases. */
@@ -234,7 +237,10 @@ export class TimerReader {
         else this.#skip(timers, timer.timerAt);
       }
     };
-    if (absent.size > 0) await withAvailableTopics(this.#engine, [...absent], () => {}, skip);
+    if (absent.size > 0) {
+      timers.steppingAt = due[0]!.timerAt;
+      await withAvailableTopics(this.#engine, [...absent], () => {}, skip).finally(() => (timers.steppingAt = NEVER));
+    }
     // Discards the page if the shard has moved meanwhile, or the clock was set back.
     if (this.#timersOf(shard) !== timers || timers.position !== position) return this.#shards.has(shard);
     timers.isBehind = reached !== afterNow;

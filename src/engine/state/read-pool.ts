@@ -61,6 +61,12 @@ export class ReadPool {
     return { turn: turn?.then(count) ?? null, release };
   }
 
+  /** Like `reserve`, but never waits. @returns a function that releases the bytes. Null: there is no room */
+  tryReserve(topic: string, bytes: number): (() => void) | null {
+    const hasRoom = !this.#main.isFull || this.#spareFor(prefixesOf(topic), bytes)?.isFull === false;
+    return hasRoom ? this.reserve(topic, bytes).release : null;
+  }
+
   /** The spare pool for the shortest dominant prefix that is not among `own`, if there is one and `bytes` fit. */
   #spareFor(own: readonly string[], bytes: number): FairSemaphore | undefined {
     const depths = [...this.#dominant].filter(([prefix, depth]) => own[depth] !== prefix).map(([, depth]) => depth);

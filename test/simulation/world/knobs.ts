@@ -35,6 +35,7 @@ const SMALL: Readonly<Record<keyof Knobs, readonly number[]>> = {
   smallContentBytes: [100],
   leaseLoads: [1, 3],
   usualLoads: [0, 1],
+  pendingLoadBytes: [100_000],
   fewOpenTasks: [0, 2],
   prefetchedIds: [1, 2],
   topicsPerLease: [1, 2],
