@@ -336,6 +336,8 @@ export const KNOBS = {
    * A small heap lowers the limit.
    */
   unwrittenBytes: 64 * MIB,
+  /** The most memory of written rows that slow reads keep in the row buffer. A small heap lowers the limit. */
+  bufferPinBytes: 16 * MIB,
   /**
    * Backpressure: the engine throttles writes while the write-behind has more writes under way than this, one for each
    * partition. The time of a stop or a failover grows with that number.

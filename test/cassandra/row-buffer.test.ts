@@ -1,4 +1,4 @@
-import { expect, test } from 'vitest';
+import { expect, test, vi } from 'vitest';
 import { KNOBS } from '../../src/core/knobs.ts';
 import type { Write } from '../../src/storage/cassandra/record.ts';
 import { RowBuffer } from '../../src/storage/cassandra/row-buffer.ts';
@@ -120,6 +120,34 @@ test('a slow read keeps no row of another topic or table (Q10)', async () => {
   slow.resolve();
   await Promise.all(reads);
   expect(buffer.retainedBytes).toBe(0);
+});
+
+test('a slow read that keeps too many rows loses them and runs again, but a smaller one keeps its rows (Q10)', async () => {
+  const [buffer, slow] = [new RowBuffer(() => 0, 1), Promise.withResolvers<void>()];
+  const [largeRead, smallRead] = [vi.fn(() => slow.promise), vi.fn(() => slow.promise)];
+  const reads = [
+    buffer.during('topic', [{ topic: 'large' }], largeRead),
+    buffer.during('topic', [{ topic: 'small' }], smallRead),
+  ];
+  change(buffer, null, row('small', 1));
+  change(buffer, null, { ...row('large', 1), settings: 'x'.repeat(KNOBS.bufferPinBytes) });
+  await writeAll(buffer);
+  expect([buffer.find('topic', row('large', 1)), buffer.find('topic', row('small', 1))]).toEqual([
+    undefined,
+    row('small', 1),
+  ]);
+  slow.resolve();
+  await Promise.all(reads);
+  expect([largeRead.mock.calls.length, smallRead.mock.calls.length, buffer.retainedBytes]).toEqual([2, 1, 0]);
+});
+
+test('a new row still counts with its whole size after a write and a small change (Q10)', async () => {
+  const buffer = new RowBuffer(() => 0, 1);
+  const large = (version: number) => ({ ...row('t', version), settings: 'x'.repeat(100_000) });
+  change(buffer, null, large(1));
+  await writeAll(buffer, () => change(buffer, large(1), large(2)));
+  change(buffer, large(2), large(3));
+  expect(buffer.retainedBytes).toBeGreaterThan(100_000);
 });
 
 test('a read of a whole table keeps its rows of all topics', async () => {

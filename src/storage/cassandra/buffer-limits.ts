@@ -20,5 +20,8 @@ export const maxBacklogBytes = (): number => maxUnwrittenBytes() / 3;
  */
 export const maxRetainedBytes = (): number => 1.5 * maxUnwrittenBytes();
 
+/** The most memory of written rows that running reads may keep in the buffer (`read-pins.ts`). */
+export const maxPinnedBytes = (): number => Math.min(KNOBS.bufferPinBytes, HEAP_SHARE_BYTES / 4);
+
 /** How many bytes of records a failover reads at a time. A whole journal can take hundreds of megabytes. */
 export const replayPartBytes = (): number => maxUnwrittenBytes() / 4;

@@ -3,10 +3,13 @@
  * replaces it, and then needs the newer row from the buffer. A pin covers only the topics or prefixes that the read
  * asks for. Otherwise one slow read would fill the buffer with the tasks of all tenants (Q10). A read of an index pins
  * all checkpoints, but those are small.
+ *
+ * A read can wait for long, so the rows that pins keep have a limit. Above it, the largest pin *breaks*: its rows are
+ * evicted, and its read starts again.
  */
 import type { Table } from '../tables.ts';
 import { layoutOf, valueIn } from './partition-layout.ts';
-import type { Partition } from './row-buffer-entries.ts';
+import type { Entry, Partition } from './row-buffer-entries.ts';
 
 export interface Pin {
   /** The sequence number of the read. */
@@ -14,7 +17,14 @@ export interface Pin {
   readonly scopes: ReadonlySet<string>;
   /** The partitions to evict when the read ends. */
   readonly kept: Set<Partition>;
+  /** The estimated memory of each row that the pin keeps, and of all together. */
+  readonly sizes: Map<Entry, number>;
+  bytes: number;
+  isBroken: boolean;
 }
+
+/** The estimated memory of a buffer entry and its partition, apart from the row. */
+const ENTRY_BYTES = 1_000;
 
 /** The scope of a whole table. No topic has such a name. */
 const wholeTable = (table: Table): string => `*${table}`;
@@ -27,11 +37,14 @@ export class ReadPins {
   last = 0;
   /** The pins of each scope, the oldest first. */
   readonly #byScope = new Map<string, Pin[]>();
+  /** The pins that keep rows. */
+  readonly #keeping = new Set<Pin>();
+  #bytes = 0;
 
   /** @param keys the rows that the read asks for. Null: any row of the table */
   add(table: Table, keys: readonly object[] | null): Pin {
     const scopes = new Set(keys?.map((key) => scopeOf(table, key)) ?? [wholeTable(table)]);
-    const pin = { index: ++this.last, scopes, kept: new Set<Partition>() };
+    const pin = { index: ++this.last, scopes, kept: new Set<Partition>(), sizes: new Map(), bytes: 0, isBroken: false };
     for (const scope of scopes) {
       if (!this.#byScope.has(scope)) this.#byScope.set(scope, []);
       this.#byScope.get(scope)!.push(pin);
@@ -39,7 +52,25 @@ export class ReadPins {
     return pin;
   }
 
+  /** Records that a pin keeps a written row. */
+  keep(pin: Pin, entry: Entry): void {
+    const bytes = ENTRY_BYTES + entry.baseBytes;
+    const more = bytes - (pin.sizes.get(entry) ?? 0);
+    pin.sizes.set(entry, bytes);
+    pin.bytes += more;
+    this.#bytes += more;
+    this.#keeping.add(pin);
+  }
+
+  /** The pin that keeps the most, if all together keep more than `maxBytes`. */
+  largestAbove(maxBytes: number): Pin | null {
+    return this.#bytes > maxBytes ? this.#keeping.values().reduce((a, b) => (b.bytes > a.bytes ? b : a)) : null;
+  }
+
   delete(pin: Pin): void {
+    this.#bytes -= pin.bytes;
+    this.#keeping.delete(pin);
+    pin.sizes.clear();
     for (const scope of pin.scopes) {
       const pins = this.#byScope.get(scope)!;
       if (pins.length === 1) this.#byScope.delete(scope);

@@ -43,8 +43,8 @@ export interface Entry {
   missedBy: number;
   /** The estimated size of the unwritten changes. */
   bytes: number;
-  /** The estimated size of the row when it entered the buffer. */
-  readonly baseBytes: number;
+  /** The estimated size of the row as the tables have it. */
+  baseBytes: number;
   /** Whether this checkpoint's index entries need a repair. If so, each write of the row rewrites them. */
   isUnindexed: boolean;
   /** The chunks that this server has written for the durable state, or for a record in flight. */

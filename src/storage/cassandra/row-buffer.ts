@@ -7,12 +7,13 @@
  * new one. If the tables still lack rows of that record, the new record carries those rows too.
  */
 
-import type { Change, TrimmedRange } from '../store.ts';
+import { type Change, StoreUnavailableError, type TrimmedRange } from '../store.ts';
 import { type CheckpointRow, type PrefixCountRow, shardOfRow, type Table, type Task } from '../tables.ts';
+import { maxPinnedBytes } from './buffer-limits.ts';
 import { chunkDeletions } from './chunk-deletions.ts';
 import { passedWrites } from './index-tables.ts';
 import { partitionName, type Row, rowName } from './partition-layout.ts';
-import { ReadPins } from './read-pins.ts';
+import { type Pin, ReadPins } from './read-pins.ts';
 import { type Deletion, type IndexWrite, keyOf, type Write } from './record.ts';
 import {
   addWrites,
@@ -28,6 +29,8 @@ import {
   type Trim,
   unwrittenOf,
 } from './row-buffer-entries.ts';
+
+const READ_ATTEMPTS = 5;
 
 export class RowBuffer {
   readonly #partitions = new Map<string, Partition>();
@@ -63,14 +66,41 @@ export class RowBuffer {
   /**
    * Runs a read, and pins its rows. Rows that are unwritten now, or change meanwhile, stay buffered until it ends.
    * @param keys a key for each topic that the read asks for. Null: it may return any row of the table
+   * @param read runs again if its pin breaks (`read-pins.ts`). It must check the pin before it acts on its rows
+   * @throws StoreUnavailableError if the pin breaks each time; the errors of `read`
    */
-  async during<T>(table: Table, keys: readonly object[] | null, read: () => Promise<T>): Promise<T> {
-    const pin = this.#pins.add(table, keys);
-    try {
-      return await read();
-    } finally {
-      this.#pins.delete(pin);
-      for (const partition of pin.kept) this.#evict(partition);
+  async during<T>(
+    table: Table,
+    keys: readonly object[] | null,
+    read: (pin: Pick<Pin, 'isBroken'>) => Promise<T>,
+  ): Promise<T> {
+    for (let attempt = 0; attempt < READ_ATTEMPTS; attempt++) {
+      const pin = this.#pins.add(table, keys);
+      try {
+        const result = await read(pin);
+        if (!pin.isBroken) return result;
+      } catch (error) {
+        // Ignores the error of a read without its pin, which may have mistaken a change for damage.
+        if (!pin.isBroken || error instanceof StoreUnavailableError) throw error;
+      } finally {
+        if (!pin.isBroken) this.#unpin(pin);
+      }
+    }
+    throw new StoreUnavailableError(`the rows of the table ${table} change faster than a read can fetch them`);
+  }
+
+  #unpin(pin: Pin): void {
+    this.#pins.delete(pin);
+    for (const partition of pin.kept) this.#evict(partition);
+    pin.kept.clear();
+  }
+
+  #breakLargePins(): void {
+    for (;;) {
+      const pin = this.#pins.largestAbove(maxPinnedBytes());
+      if (pin === null) return;
+      pin.isBroken = true;
+      this.#unpin(pin);
     }
   }
 
@@ -270,11 +300,19 @@ export class RowBuffer {
     const time = this.#durableTime;
     await write(writes);
     partition.writtenUpTo = time;
-    for (const [entry, row] of states) [entry.written, entry.missedBy] = [row, this.#pins.last];
+    for (const [entry, row] of states) this.#setWritten(entry, row);
     for (const trim of trims) trim.missedBy = this.#pins.last;
     partition.writing = null;
     this.#writing.delete(partition);
     this.#evict(partition);
+    this.#breakLargePins();
+  }
+
+  #setWritten(entry: Entry, row: Row | null): void {
+    const baseBytes = row === null ? 0 : bytesOf(null, row);
+    this.#baseBytes += baseBytes - entry.baseBytes;
+    [entry.written, entry.missedBy, entry.baseBytes] = [row, this.#pins.last, baseBytes];
+    this.#setSize(entry, bytesOf(row, entry.latest));
   }
 
   /**
@@ -283,23 +321,27 @@ export class RowBuffer {
    */
   #evict(partition: Partition): void {
     const { entries, trims, writing } = partition;
-    const isPinned = (table: Table, key: object, missedBy: number): boolean => {
+    const pinOf = (table: Table, key: object, missedBy: number): Pin | undefined => {
       const pin = this.#pins.find(table, key, missedBy);
       pin?.kept.add(partition);
-      return pin !== undefined;
+      return pin;
     };
     for (const [name, entry] of entries) {
       // Keeps a row while it is being written. The check is per row, because a busy partition always has a write in
       // flight. Skipping the whole partition would never evict its rows.
       if (writing?.states.has(entry)) continue;
       if (entry.durable !== entry.written || entry.lastCommit > this.#durableCommit) continue;
-      if (isPinned(entry.table, entry.key, entry.missedBy)) continue;
+      const pin = pinOf(entry.table, entry.key, entry.missedBy);
+      if (pin !== undefined) {
+        this.#pins.keep(pin, entry);
+        continue;
+      }
       entries.delete(name);
       this.#checkpointSetOf(entry)?.delete(entry);
       this.#setSize(entry, 0);
       this.#baseBytes -= entry.baseBytes;
     }
-    const keptTrims = trims.filter(({ range, missedBy }) => missedBy === null || isPinned('task', range, missedBy));
+    const keptTrims = trims.filter(({ range, missedBy }) => missedBy === null || pinOf('task', range, missedBy));
     trims.splice(0, trims.length, ...keptTrims);
     const isDone = entries.size + trims.length === 0 && !this.#dirty.has(partition) && writing === null;
     // Compares identity, because this partition may already have been replaced by a new object of the same name.

@@ -67,13 +67,13 @@ export class TokenRangeWalk implements CheckpointWalk {
    */
   reindex(log: Key): Promise<void> {
     const shard = shardOfRow('checkpoint', log, this.#keyspace.shards);
-    return this.#buffer.during('checkpoint', [log], async () => {
+    return this.#buffer.during('checkpoint', [log], async (pin) => {
       const isStillOwner = this.#store.shardTable.watchOwnership([shard]);
       const [stored] = await this.#store.read('checkpoint', [log]);
       const row = (this.#buffer.find('checkpoint', log) ?? stored) as CheckpointRow | null;
       // If the shard has left and returned during the read, another owner may have changed the row.
       if (!isStillOwner()) throw new StoreUnavailableError(`the topic ${log.topic} has had another owner`);
-      if (row === null) return;
+      if (row === null || pin.isBroken) return;
       const committed = this.#store.commit([{ table: 'checkpoint', before: row, after: { ...row } }], []);
       const entry = this.#buffer.entry('checkpoint', log);
       if (entry !== undefined) entry.isUnindexed = true;

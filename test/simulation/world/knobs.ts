@@ -76,6 +76,7 @@ const SMALL: Readonly<Record<keyof Knobs, readonly number[]>> = {
   chunkCharacters: [64, 256],
   writeBehindMs: [20, 200, 3_000],
   unwrittenBytes: [100_000],
+  bufferPinBytes: [10_000, 50_000],
   batchRows: [1, 3, 10],
   concurrentBatches: [4, 8],
   concurrentReads: [4, 8],
