@@ -173,7 +173,7 @@ export async function createServer(queue: Queue, options: ServerOptions = {}): P
     metrics: metricsOf(queue, { ...options, budgets }),
   };
 
-  limitPipelining(app.server, budgets, waits);
+  limitPipelining(app.server, budgets, waits, (response, refuse) => refuseInTurn(context, response, refuse));
   skipClosedConnections(app);
   measureRequests(app, context);
   traceRequests(app);

@@ -378,6 +378,7 @@ it('the router gets only the path of an absolute URL', async () => {
 it.each([
   ['GET /healthz', [], 200],
   ['GET /%zz', [], 400],
+  ['GET /healthz', ['Expect: x'], 417],
   ['POST /v1/leases', ['Origin: http://other.test'], 403],
 ])('in a flood, %s waits in the key scheduler', async (line, headers, status) => {
   const { port } = await start({});
@@ -387,4 +388,14 @@ it.each([
   const raw = await sendRaw(port, rawHead(line, ...headers));
   expect(await raw.until(/^HTTP.*\r\n/)).toContain(` ${status} `);
   expect(queued).toHaveBeenCalled();
+});
+
+it("a key's only request leaves memory for answers if others hold much of it", async () => {
+  const { server } = await start({});
+  const { rest, accounts } = server.budgets;
+  const fits = (share: number) => server.budgets.fitsShare(accounts.anonymous, 'rest', rest.limit * share, 0);
+  expect(fits(0.5)).toBe(true);
+  rest.add(rest.limit * 0.4);
+  accounts.peers.add('rest', rest.limit * 0.4);
+  expect([fits(0.33), fits(0.2)]).toEqual([false, true]);
 });

@@ -371,7 +371,6 @@ export class Admission {
   }
 
   #urgencyOf(bodyBytes: number): 'urgent' | 'normal' {
-    if (this.#budget === 'service') return 'urgent';
     return this.#budget === 'settle' && bodyBytes <= URGENT_BYTES ? 'urgent' : 'normal';
   }
 

@@ -58,6 +58,10 @@ const PARTS = 8;
 export const inputShareOf = (memoryBytes: number): number => Math.floor(memoryBytes * INPUT_OF_MEMORY);
 
 /** One of the two pools of the memory budget, in bytes. */
+/** Up to this fraction of the memory for answers, a reservation counts as small. See `fitsShare`. */
+const SMALL_OF_REST = 1 / 8;
+const TINY_ANSWER_BYTES = 4 * 1024;
+
 export class MemoryPool {
   readonly reason: 'input' | 'rest';
   readonly limit: number;
@@ -154,13 +158,19 @@ export class Budgets {
 
   /**
    * Whether a key may reserve `amount` more of a budget. A key with no other reservation may exceed its share.
-   * Otherwise a large request could never run.
+   * Otherwise a large request could never run. But it must leave other keys some memory for their answers.
    * @param own how much the request has reserved already
    */
   fitsShare(account: Account, what: 'input' | 'rest' | 'enqueued' | 'tasks', amount: number, own: number): boolean {
     const limit = what === 'tasks' ? this.#unleased : what === 'enqueued' ? this.#maxEnqueued : this[what].limit;
+    if (amount <= account.room(what, what === 'rest' ? limit * ANSWERS_OF_REST : limit)) return true;
+    if (account.holds(what) > own) return false;
+    if (what !== 'rest') return true;
+    const [others, most] = [this.rest.now - own, limit * ANSWERS_OF_REST];
     return (
-      account.holds(what) <= own || amount <= account.room(what, what === 'rest' ? limit * ANSWERS_OF_REST : limit)
+      amount <= most * SMALL_OF_REST ||
+      others <= most * SMALL_OF_REST ||
+      this.rest.now + amount <= most * (1 - SMALL_OF_REST)
     );
   }
 
@@ -203,14 +213,15 @@ export class Budgets {
   }
 
   /**
-   * Reserves memory for an answer. Any answer fits if no other request uses the pool, so large ones can be sent.
+   * Reserves memory for an answer. Any answer fits if no other request uses the pool, so large ones can be sent. A tiny
+   * answer may also use the part of the pool that is kept for requests.
    * @param own how much the answer's request has already reserved in the same pool (`this.rest`)
    * @returns false if the answer does not fit
    */
   takeAnswer(bytes: number, own: number): boolean {
     const { rest } = this;
     if (rest.now <= own) rest.add(bytes);
-    else if (!rest.take(bytes, rest.limit * ANSWERS_OF_REST)) {
+    else if (!rest.take(bytes, rest.limit * (bytes <= TINY_ANSWER_BYTES ? 1 : ANSWERS_OF_REST))) {
       this.countRefusal('rest');
       return false;
     }

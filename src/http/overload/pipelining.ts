@@ -22,8 +22,14 @@ const STOP_PARSING = 2;
 
 /**
  * Closes connections with too many pipelined requests. Uses Node's events, because Fastify's hooks miss malformed URLs.
+ * @param inTurn delays a refusal during a flood
  */
-export function limitPipelining(server: Server, budgets: Budgets | null, waits: LongPolls): void {
+export function limitPipelining(
+  server: Server,
+  budgets: Budgets | null,
+  waits: LongPolls,
+  inTurn = (_response: ServerResponse, refuse: () => void): void => refuse(),
+): void {
   const unanswered = new WeakMap<Socket, number>();
   let pipelined = 0;
 
@@ -49,7 +55,7 @@ export function limitPipelining(server: Server, budgets: Budgets | null, waits: 
   server.on('checkExpectation', (request, response) => {
     count(request, response);
     dropRest(request, response);
-    response.writeHead(417).end();
+    inTurn(response, () => response.writeHead(417).end());
   });
 }
 
