@@ -1,5 +1,6 @@
 import { expect, test, vi } from 'vitest';
 import { KNOBS } from '../../src/core/knobs.ts';
+import { ReadPins } from '../../src/storage/cassandra/read-pins.ts';
 import type { Write } from '../../src/storage/cassandra/record.ts';
 import { RowBuffer } from '../../src/storage/cassandra/row-buffer.ts';
 import type { Change } from '../../src/storage/store.ts';
@@ -140,6 +141,22 @@ test('a slow read that keeps too many rows loses them and runs again, but a smal
   await Promise.all(reads);
   expect([largeRead.mock.calls.length, smallRead.mock.calls.length, buffer.retainedBytes]).toEqual([2, 1, 0]);
 });
+
+test.each(['oldest', 'newest'])(
+  'many reads of one topic that end, the %s first, walk its rows once (Q10)',
+  async (first) => {
+    const buffer = new RowBuffer(() => 0, 1);
+    const ends = Array.from({ length: 50 }, () => Promise.withResolvers<void>());
+    const reads = ends.map(({ promise }) => buffer.during('topic', [{ topic: 't' }], () => promise));
+    change(buffer, null, row('t', 1));
+    await writeAll(buffer);
+    const checks = vi.spyOn(ReadPins.prototype, 'keeps');
+    for (const { resolve } of first === 'oldest' ? ends : ends.toReversed()) resolve();
+    await Promise.all(reads);
+    expect([checks.mock.calls.length, buffer.retainedBytes]).toEqual([1, 0]);
+    checks.mockRestore();
+  },
+);
 
 test('a new row still counts with its whole size after a write and a small change (Q10)', async () => {
   const buffer = new RowBuffer(() => 0, 1);

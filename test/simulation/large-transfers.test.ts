@@ -54,6 +54,25 @@ test("throttled calls that hold the read budget do not delay another tenant's la
     expect(first).toMatchObject({ id: goodId });
   }));
 
+test('a call that saves the progress of one task many times writes few values ahead', () =>
+  inCluster(CLUSTER, async ({ queue }) => {
+    await queue.enqueue('t', { payload: 1 });
+    const { leaseId } = (await queue.lease())[0]!;
+    const writes = vi.spyOn(TableWriter.prototype, 'writePart');
+    await queue.settle({ progress: times(500, (at) => ({ leaseId, position: `${at}`.padEnd(30_000) })) });
+    expect(writes.mock.calls.length).toBeLessThan(20);
+  }));
+
+test('a read of a task with many parts does not fetch the tasks behind it', () =>
+  inCluster(CLUSTER, async ({ queue, loop, data }) => {
+    for (let count = 0; count < 3; count++) await queue.enqueue('t', { payload: 'x'.repeat(1_000_000) });
+    await loop.sleep(10_000);
+    const pages = vi.spyOn(data, 'readRange');
+    expect((await queue.tasks('t', { limit: 1 })).tasks).toHaveLength(1);
+    const limits = pages.mock.calls.flatMap(([{ table, limit }]) => (table.name === 'task' ? limit : []));
+    expect(Math.max(...limits)).toBe(KNOBS.leastReadRows);
+  }));
+
 test('forged reports read large tasks a few at a time', () =>
   inCluster(CLUSTER, async ({ queue, loop }) => {
     for (const topic of TOPICS) await queue.enqueue(topic, { payload });

@@ -104,7 +104,10 @@ export class LargeContent {
 
   /** See `Store.writeAhead`. @param nextTime returns a timestamp above those of all records so far */
   writeAhead(changes: readonly Change[], nextTime: () => number): WriteAhead | null {
-    const values = changes.flatMap(newValuesOf);
+    // Writes only the last value of each cell. One call can change the progress of a task a thousand times (Q10).
+    const values = [
+      ...new Map(changes.flatMap(newValuesOf).map((one) => [cellOf(one.table, one.task, one.column), one])).values(),
+    ];
     const smaller = values.filter(({ content }) => contentBytes(content) < KNOBS.writeAheadBytes);
     const inCommit = new Set(fitIntoRecord(smaller) ? smaller : []);
     const ahead = values.filter((value) => !inCommit.has(value));

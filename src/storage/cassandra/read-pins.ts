@@ -1,11 +1,10 @@
 /**
  * A *pin* keeps rows in the row buffer while a read runs. The read may fetch a row just before the write-behind
- * replaces it, and then needs the newer row from the buffer. A pin covers only the topics or prefixes that the read
- * asks for. Otherwise one slow read would fill the buffer with the tasks of all tenants (Q10). A read of an index pins
- * all checkpoints, but those are small.
+ * replaces it, and then needs the newer row from the buffer. A pin covers only the *scopes* that the read asks for:
+ * topics, prefixes, or a whole table. Otherwise one slow read would fill the buffer with the tasks of all tenants (Q10).
  *
- * A read can wait for long, so the rows that pins keep have a limit. Above it, the largest pin *breaks*: its rows are
- * evicted, and its read starts again.
+ * A read can wait for long, so the rows that pins keep have a limit. Above it, the pins of one scope *break*:
+ * its rows are evicted, and its reads start again.
  */
 import type { Table } from '../tables.ts';
 import { layoutOf, valueIn } from './partition-layout.ts';
@@ -14,13 +13,26 @@ import type { Entry, Partition } from './row-buffer-entries.ts';
 export interface Pin {
   /** The sequence number of the read. */
   readonly index: number;
-  readonly scopes: ReadonlySet<string>;
-  /** The partitions to evict when the read ends. */
-  readonly kept: Set<Partition>;
-  /** The estimated memory of each row that the pin keeps, and of all together. */
+  readonly scopes: readonly Scope[];
+  isBroken: boolean;
+}
+
+interface Scope {
+  readonly name: string;
+  /** The oldest first. */
+  readonly pins: Set<Pin>;
+  /** Null: the pins keep nothing. */
+  kept: Kept | null;
+}
+
+/** What the pins of one scope keep. */
+interface Kept {
+  readonly partitions: Set<Partition>;
+  /** The estimated memory of each row, and of all together. */
   readonly sizes: Map<Entry, number>;
   bytes: number;
-  isBroken: boolean;
+  /** The lowest `missedBy` of the rows and trims. None of them can be evicted while a read up to that number runs. */
+  missedBy: number;
 }
 
 /** The estimated memory of a buffer entry and its partition, apart from the row. */
@@ -32,58 +44,75 @@ const wholeTable = (table: Table): string => `*${table}`;
 /** The first column of a row's partition key, usually its topic. */
 const scopeOf = (table: Table, key: object): string => String(valueIn(table, key, layoutOf(table).partition[0]!));
 
+const oldestIn = ({ pins }: Scope): number => pins.values().next().value?.index ?? Number.POSITIVE_INFINITY;
+
 export class ReadPins {
   /** The sequence number of the latest read. */
   last = 0;
-  /** The pins of each scope, the oldest first. */
-  readonly #byScope = new Map<string, Pin[]>();
-  /** The pins that keep rows. */
-  readonly #keeping = new Set<Pin>();
+  readonly #scopes = new Map<string, Scope>();
   #bytes = 0;
 
   /** @param keys the rows that the read asks for. Null: any row of the table */
   add(table: Table, keys: readonly object[] | null): Pin {
-    const scopes = new Set(keys?.map((key) => scopeOf(table, key)) ?? [wholeTable(table)]);
-    const pin = { index: ++this.last, scopes, kept: new Set<Partition>(), sizes: new Map(), bytes: 0, isBroken: false };
-    for (const scope of scopes) {
-      if (!this.#byScope.has(scope)) this.#byScope.set(scope, []);
-      this.#byScope.get(scope)!.push(pin);
-    }
+    const names = new Set(keys?.map((key) => scopeOf(table, key)) ?? [wholeTable(table)]);
+    const scopes = [...names].map((name) =>
+      this.#scopes.getOrInsertComputed(name, () => ({ name, pins: new Set(), kept: null })),
+    );
+    const pin = { index: ++this.last, scopes, isBroken: false };
+    for (const { pins } of scopes) pins.add(pin);
     return pin;
   }
 
-  /** Records that a pin keeps a written row. */
-  keep(pin: Pin, entry: Entry): void {
-    const bytes = ENTRY_BYTES + entry.baseBytes;
-    const more = bytes - (pin.sizes.get(entry) ?? 0);
-    pin.sizes.set(entry, bytes);
-    pin.bytes += more;
-    this.#bytes += more;
-    this.#keeping.add(pin);
-  }
-
-  /** The pin that keeps the most, if all together keep more than `maxBytes`. */
-  largestAbove(maxBytes: number): Pin | null {
-    return this.#bytes > maxBytes ? this.#keeping.values().reduce((a, b) => (b.bytes > a.bytes ? b : a)) : null;
-  }
-
-  delete(pin: Pin): void {
-    this.#bytes -= pin.bytes;
-    this.#keeping.delete(pin);
-    pin.sizes.clear();
-    for (const scope of pin.scopes) {
-      const pins = this.#byScope.get(scope)!;
-      if (pins.length === 1) this.#byScope.delete(scope);
-      else pins.splice(pins.indexOf(pin), 1);
+  /** Ends pins. @returns the partitions that may have rows to evict now */
+  delete(pins: readonly Pin[]): ReadonlySet<Partition> {
+    const freed = new Set<Partition>();
+    for (const pin of pins) {
+      for (const scope of pin.scopes) {
+        scope.pins.delete(pin);
+        if (scope.pins.size === 0) this.#scopes.delete(scope.name);
+        if (scope.kept === null || oldestIn(scope) <= scope.kept.missedBy) continue;
+        for (const partition of scope.kept.partitions) freed.add(partition);
+        this.#bytes -= scope.kept.bytes;
+        scope.kept = null;
+      }
     }
+    return freed;
   }
 
   /**
-   * Finds the pin of a running read that covers a row. It prefers the newest read, which is likely to end last.
-   * @param upTo the sequence number of the last read that may have missed the row's write. Later reads are ignored
+   * Whether a running read needs a written row or trim of a partition. If so, it records that for `delete`.
+   * @param missedBy the sequence number of the last read that may have missed the write. Later reads are ignored
+   * @param entry null: a trim
    */
-  find(table: Table, key: object, upTo: number): Pin | undefined {
-    const newestIn = (scope: string) => this.#byScope.get(scope)?.findLast(({ index }) => index <= upTo);
-    return this.#byScope.size === 0 ? undefined : (newestIn(scopeOf(table, key)) ?? newestIn(wholeTable(table)));
+  keeps(partition: Partition, table: Table, key: object, missedBy: number, entry: Entry | null): boolean {
+    if (this.#scopes.size === 0) return false;
+    const scope = [scopeOf(table, key), wholeTable(table)]
+      .map((name) => this.#scopes.get(name))
+      .find((scope) => scope !== undefined && oldestIn(scope) <= missedBy);
+    if (scope === undefined) return false;
+    scope.kept ??= { partitions: new Set(), sizes: new Map(), bytes: 0, missedBy };
+    const { kept } = scope;
+    kept.partitions.add(partition);
+    kept.missedBy = Math.min(kept.missedBy, missedBy);
+    if (entry === null) return true;
+    const bytes = ENTRY_BYTES + entry.baseBytes;
+    const more = bytes - (kept.sizes.get(entry) ?? 0);
+    kept.sizes.set(entry, bytes);
+    kept.bytes += more;
+    this.#bytes += more;
+    return true;
+  }
+
+  /**
+   * Breaks the pins of one scope, if all together keep more than `maxBytes`. It weighs a scope's size by the age of its
+   * oldest read. Otherwise many small pins that last long would break each short read of a large row.
+   * @returns as `delete`. Null: no pin was broken
+   */
+  breakAbove(maxBytes: number): ReadonlySet<Partition> | null {
+    if (this.#bytes <= maxBytes) return null;
+    const costOf = (scope: Scope): number => (scope.kept?.bytes ?? 0) * (this.last + 1 - oldestIn(scope));
+    const pins = [...this.#scopes.values().reduce((a, b) => (costOf(b) > costOf(a) ? b : a)).pins];
+    for (const pin of pins) pin.isBroken = true;
+    return this.delete(pins);
   }
 }

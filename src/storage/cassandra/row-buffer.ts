@@ -83,24 +83,17 @@ export class RowBuffer {
         // Ignores the error of a read without its pin, which may have mistaken a change for damage.
         if (!pin.isBroken || error instanceof StoreUnavailableError) throw error;
       } finally {
-        if (!pin.isBroken) this.#unpin(pin);
+        if (!pin.isBroken) for (const partition of this.#pins.delete([pin])) this.#evict(partition);
       }
     }
     throw new StoreUnavailableError(`the rows of the table ${table} change faster than a read can fetch them`);
   }
 
-  #unpin(pin: Pin): void {
-    this.#pins.delete(pin);
-    for (const partition of pin.kept) this.#evict(partition);
-    pin.kept.clear();
-  }
-
   #breakLargePins(): void {
     for (;;) {
-      const pin = this.#pins.largestAbove(maxPinnedBytes());
-      if (pin === null) return;
-      pin.isBroken = true;
-      this.#unpin(pin);
+      const freed = this.#pins.breakAbove(maxPinnedBytes());
+      if (freed === null) return;
+      for (const partition of freed) this.#evict(partition);
     }
   }
 
@@ -321,27 +314,20 @@ export class RowBuffer {
    */
   #evict(partition: Partition): void {
     const { entries, trims, writing } = partition;
-    const pinOf = (table: Table, key: object, missedBy: number): Pin | undefined => {
-      const pin = this.#pins.find(table, key, missedBy);
-      pin?.kept.add(partition);
-      return pin;
-    };
     for (const [name, entry] of entries) {
       // Keeps a row while it is being written. The check is per row, because a busy partition always has a write in
       // flight. Skipping the whole partition would never evict its rows.
       if (writing?.states.has(entry)) continue;
       if (entry.durable !== entry.written || entry.lastCommit > this.#durableCommit) continue;
-      const pin = pinOf(entry.table, entry.key, entry.missedBy);
-      if (pin !== undefined) {
-        this.#pins.keep(pin, entry);
-        continue;
-      }
+      if (this.#pins.keeps(partition, entry.table, entry.key, entry.missedBy, entry)) continue;
       entries.delete(name);
       this.#checkpointSetOf(entry)?.delete(entry);
       this.#setSize(entry, 0);
       this.#baseBytes -= entry.baseBytes;
     }
-    const keptTrims = trims.filter(({ range, missedBy }) => missedBy === null || pinOf('task', range, missedBy));
+    const keptTrims = trims.filter(
+      ({ range, missedBy }) => missedBy === null || this.#pins.keeps(partition, 'task', range, missedBy, null),
+    );
     trims.splice(0, trims.length, ...keptTrims);
     const isDone = entries.size + trims.length === 0 && !this.#dirty.has(partition) && writing === null;
     // Compares identity, because this partition may already have been replaced by a new object of the same name.

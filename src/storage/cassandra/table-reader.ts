@@ -117,15 +117,24 @@ export class TableReader {
       isInclusive,
       ...(columns && { columns }),
     };
-    for (let count = Math.max(limit + 1, KNOBS.leastReadRows); ; count *= 2) {
-      const read = () =>
-        this.#breaker.readRange({ ...query, limit: count, pageRows: columns ? count : KNOBS.pageRows });
-      const found = await this.#reads.run(nameIn(query.key), read, count);
-      if (found.length < count) return { rows: assemble(table, found), last: null };
-      // Leaves the last row to the next page, because this page may end between the chunks of its large content.
-      const end = found.findLastIndex((row) => compareRows(table, row, found.at(-1)!) !== 0);
-      if (end >= 0) return { rows: assemble(table, found.slice(0, end + 1)), last: rowOf(table, found[end]!) };
-    }
+    const count = Math.max(limit + 1, KNOBS.leastReadRows);
+    const pageRows = columns ? count : KNOBS.pageRows;
+    const read = () => this.#breaker.readRange({ ...query, limit: count, pageRows });
+    const found = await this.#reads.run(nameIn(query.key), read, count);
+    if (found.length < count) return { rows: assemble(table, found), last: null };
+    // Leaves the last row to the next page, because this page may end between the chunks of its large content.
+    const end = found.findLastIndex((row) => compareRows(table, row, found.at(-1)!) !== 0);
+    if (end >= 0) return { rows: assemble(table, found.slice(0, end + 1)), last: rowOf(table, found[end]!) };
+    // The parts of one row fill the page, so this reads that row by its key. A longer page could fetch any number of
+    // large rows behind it (Q10).
+    const last = rowOf(table, found[0]!);
+    const whole = { table: query.table, key: { ...query.key, ...orderOf(table, last) }, ...(columns && { columns }) };
+    const parts = await this.#reads.run(
+      nameIn(query.key),
+      () => this.#breaker.read({ ...whole, pageRows: KNOBS.pageRows }),
+      count,
+    );
+    return { rows: assemble(table, parts), last };
   }
 
   /**

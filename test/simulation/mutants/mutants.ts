@@ -514,7 +514,7 @@ export const MUTANTS: readonly Mutant[] = [
   one(
     'written-row-forgotten',
     'the cache evicts a written row that a read in flight may have missed',
-    'if (isPinned(entry.table, entry.key, entry.missedBy)) continue;',
+    'if (this.#pins.keeps(partition, entry.table, entry.key, entry.missedBy, entry)) continue;',
     '',
     { test: 'test/cassandra/row-buffer.test.ts' },
   ),
