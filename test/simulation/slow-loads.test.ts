@@ -8,6 +8,7 @@ import type { Knobs } from '../../src/core/knobs.ts';
 import { Engine } from '../../src/engine/engine.ts';
 import { withReserved } from '../../src/engine/state/read-budget.ts';
 import { Residents } from '../../src/engine/state/residents.ts';
+import { ReadScheduler } from '../../src/storage/cassandra/read-scheduler.ts';
 import { TableReader } from '../../src/storage/cassandra/table-reader.ts';
 import { ACTIVE, TIMER } from '../../src/storage/cassandra/wide-tables.ts';
 import { fill, MINUTE, namesOf, work } from '../engine/support/parking.ts';
@@ -127,6 +128,29 @@ test("one tenant's pending slow loads are bounded, and another tenant's topic st
     },
     { pendingLoadBytes: 10 * 8 * 1024 },
   ));
+
+test("a tenant whose topics cannot even begin to load does not hold up other tenants' timers", () => {
+  const budgets = { cacheBytes: 0, spareTopics: 0, isTenantActive: () => true };
+  return inCluster(
+    { servers: 1, shards: 2, topicBytes: 0, budgets, timeScale: 1_000 },
+    async ({ queue, loop, servers }) => {
+      const runAt = Math.ceil(servers.clock) + 20_000;
+      for (const topic of [...namesOf('evil/', 10), 'good/early']) await queue.enqueue(topic, { payload: 1, runAt });
+      await queue.enqueue('good/late', { payload: 1, runAt: runAt + 1_000 });
+      await loop.sleep(5_000);
+      await fill(queue, ['other']);
+      const [run, hang] = [ReadScheduler.prototype.run, Promise.withResolvers<void>()];
+      vi.spyOn(ReadScheduler.prototype, 'run').mockImplementation(function (this: ReadScheduler, name, ...rest) {
+        return (name.startsWith('evil/') ? hang.promise : Promise.resolve()).then(() => run.call(this, name, ...rest));
+      });
+      await loop.sleep(18_000);
+      expect(queue.status().delayed).toBe(10);
+      hang.resolve();
+      await loop.sleep(15_000);
+      expect(queue.status().delayed).toBe(0);
+    },
+  );
+});
 
 test('a call that waits for memory between a slow load and a read of large rows does not livelock', async () => {
   const execute = vi.spyOn(Engine.prototype, 'execute');

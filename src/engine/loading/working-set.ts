@@ -54,9 +54,7 @@ export class WorkingSet {
     if (this.#pin?.isBroken) this.#countBrokenPin(miss);
     const requests = this.#loader.nextRequests(miss.requests);
     this.#releaseBeforeLongWait(requests);
-    // A service's batch mixes tenants, so it must not wait in the queue of one of them.
-    const tenant = miss.topicRequests.some(({ maySkip }) => maySkip) ? '' : miss.topic;
-    const turn = this.#reserve(tenant, this.#bytesNeededFor(requests));
+    const turn = this.#reserve(miss.topic, this.#bytesNeededFor(requests));
     if (turn !== null) return this.#waitForMemory(turn);
     if (this.#pin === null || this.#pin.isBroken) this.#pin = this.#cache.pin();
     this.#loadedBytes += await this.#loader.load(requests, Math.max(0, this.#maxBytes - this.#loadedBytes));

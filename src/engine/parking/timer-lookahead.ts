@@ -15,10 +15,11 @@ import { KNOBS } from '../../core/knobs.ts';
 import { afterPrefix, commonPrefixOf } from '../../core/names.ts';
 import { compareTimers, type TimerEntry } from '../../storage/indexes.ts';
 import { PartitionUnavailableError } from '../../storage/store.ts';
+import { TopicsLoadingError, type TopicsUnavailableError } from '../loading/unavailable-topics.ts';
 import type { StepScheduler } from '../scheduling/step-scheduler.ts';
 import type { ParkingContext } from './context.ts';
 import type { TimerReader } from './timer-reader.ts';
-import { withAvailableTopics } from './with-topics.ts';
+import { loadDueTopics } from './with-topics.ts';
 
 interface Context extends ParkingContext {
   readonly timerReader: TimerReader;
@@ -40,6 +41,8 @@ export class TimerLookahead {
   #sample: readonly DueTimer[] = [];
   /** The timers whose topics were loaded early, and may still have work. */
   #loaded: readonly DueTimer[] = [];
+  /** The topics among `#loaded` whose loads go on in the background. */
+  readonly #loading = new Set<string>();
 
   /** @param isBusy whether a service has work for a topic */
   constructor(engine: Context, isBusy: (topic: string) => boolean) {
@@ -109,7 +112,7 @@ export class TimerLookahead {
   async #loadSome(): Promise<boolean> {
     const engine = this.#engine;
     const { state, timerReader } = engine;
-    const busy = new Set(this.#loaded.filter(({ topic }) => this.#isBusy(topic)));
+    const busy = new Set(this.#loaded.filter(({ topic }) => this.#loading.has(topic) || this.#isBusy(topic)));
     const waiting = this.#sample.filter(
       ({ shard, topic, timerAt }) => !state.topics.has(topic) && !timerReader.hasPassed(shard, timerAt),
     );
@@ -118,9 +121,17 @@ export class TimerLookahead {
     this.#sample = waiting.filter((timer) => !admitted.has(timer));
     this.#loaded = [...busy, ...next];
     if (next.length === 0) return false;
-    await withAvailableTopics(engine, [...new Set(next.map(topicOf))], () => {}, engine.backOff);
+    await loadDueTopics(engine, [...new Set(next.map(topicOf))], this.#onSkipped);
     return true;
   }
+
+  readonly #onSkipped = (error: TopicsUnavailableError): void => {
+    this.#engine.backOff(error);
+    for (const [topic, load] of error instanceof TopicsLoadingError ? error.loads : []) {
+      this.#loading.add(topic);
+      void load.then(() => this.#loading.delete(topic));
+    }
+  };
 }
 
 /**

@@ -19,7 +19,7 @@ import { TopicsLoadingError, type TopicsUnavailableError } from '../loading/unav
 import { type SystemTimer, TimerQueue } from '../scheduling/timer-queue.ts';
 import type { Topic } from '../state/topic.ts';
 import type { ParkingContext } from './context.ts';
-import { withAvailableTopics } from './with-topics.ts';
+import { loadDueTopics } from './with-topics.ts';
 
 /**
  * The pause before the reader retries a timer whose topic failed to load. The pause is `share` of the timer's age, so
@@ -147,6 +147,11 @@ export class TimerReader {
     return [...this.#shards.values()].some((timers) => isLagging(timers) && loadedUpTo(timers) <= timers.enteredAt);
   }
 
+  /** The number of due timers that the reader has passed, and whose topics are still loading. */
+  get loadingCount(): number {
+    return this.#shards.values().reduce((sum, { loading }) => sum + loading.size, 0);
+  }
+
   /** Notes that the reader must pause although timers are due. `lagMs` includes the pause until the next `step`. */
   notePause(): void {
     this.#pausedAt = Math.min(this.#pausedAt, this.#engine.env.now());
@@ -239,7 +244,7 @@ export class TimerReader {
     };
     if (absent.size > 0) {
       timers.steppingAt = due[0]!.timerAt;
-      await withAvailableTopics(this.#engine, [...absent], () => {}, skip).finally(() => (timers.steppingAt = NEVER));
+      await loadDueTopics(this.#engine, [...absent], skip).finally(() => (timers.steppingAt = NEVER));
     }
     // Discards the page if the shard has moved meanwhile, or the clock was set back.
     if (this.#timersOf(shard) !== timers || timers.position !== position) return this.#shards.has(shard);

@@ -74,7 +74,7 @@ export function createServices(context: ServiceContext) {
   const isBacklogged = (): boolean =>
     sumOf('backlog') > (memory.isOverfull(true) || memory.isTightOnDueWork ? 0 : KNOBS.serviceBacklog) ||
     sumOf('isolatedBacklog') > maxIsolated ||
-    loader.budget.slowLoads.hasWaiters;
+    engine.timerReader.loadingCount > KNOBS.serviceBacklog;
   const isBusy = (topic: string): boolean =>
     loader.slowLoads.isRunning(topic) || topicJobs.some((job) => job.has(topic));
   const canPostpone = (topic: string): boolean =>

@@ -2,6 +2,7 @@
  * A cache miss names the rows that a decision needs and the cache lacks. A decision cannot `await`, so it throws the
  * miss. The engine rolls the decision back, loads the rows, and runs the decision again.
  */
+import { commonPrefixOf } from '../../core/names.ts';
 import type { KeyOf } from '../../storage/tables.ts';
 import type { CachedTable } from './cache-entry.ts';
 import { DecisionTooLargeError } from './decision-too-large.ts';
@@ -62,8 +63,13 @@ export class CacheMiss {
   }
 }
 
-/** The first topic or schedule whose rows these requests ask for. Empty: the rows belong to neither. */
+/**
+ * The first topic or schedule whose rows these requests ask for. Empty: the rows belong to neither. For a batch of
+ * topics it is their common prefix, so that a batch of several tenants never waits in the queue of one (Q10).
+ */
 export function topicOf(requests: readonly LoadRequest[]): string {
+  const topics = requests.flatMap((request) => ('topic' in request ? request.topic : []));
+  if (topics.length > 1) return topics.reduce((common, topic) => commonPrefixOf(common, topic));
   for (const request of requests) {
     if ('log' in request) return request.log.topic.name;
     const [key] = 'keys' in request ? request.keys : [request];

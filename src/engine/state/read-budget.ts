@@ -5,7 +5,7 @@
  */
 import { KNOBS } from '../../core/knobs.ts';
 import { KeyedMutex } from '../util/keyed-mutex.ts';
-import { ReadPool } from './read-pool.ts';
+import { ReadPool, SPARES } from './read-pool.ts';
 
 export class ReadBudget {
   /** The pool for the tasks that schedules are enqueuing. */
@@ -29,9 +29,9 @@ export class ReadBudget {
   /** The pool for the ids of open tasks, while a topic with many of them loads (`loading/slow-loads.ts`). */
   readonly slowLoads = new ReadPool(KNOBS.readPoolBytes);
   /** Like `slowLoads`, for the topics that load together with their batch. No load waits for this pool. */
-  readonly quickLoads = new ReadPool(KNOBS.readPoolBytes);
+  readonly quickLoads = new ReadPool(KNOBS.readPoolBytes, SPARES.large);
   /** The pool for the checkpoints of slow loads, also of those that wait for `slowLoads`. No load waits for it. */
-  readonly pendingLoads = new ReadPool(KNOBS.pendingLoadBytes);
+  readonly pendingLoads = new ReadPool(KNOBS.pendingLoadBytes, SPARES.large);
   /** The pool for the open tasks that the load of a topic reads. */
   readonly topics = new ReadPool(KNOBS.readPoolBytes);
   /** The size of the leased rows that wait to be decoded. While it is high, lease calls get fewer tasks. */

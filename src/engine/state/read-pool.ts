@@ -12,8 +12,11 @@ import { PREFIX_DEPTH } from '../../core/bounds.ts';
 import { FairSemaphore } from '../../core/fair-semaphore.ts';
 import { prefixesOf } from './prefixes.ts';
 
-/** The capacity of a spare pool, as a multiple of the main pool's. One reservation may exceed it. */
-const SPARE_SHARE = 1 / 32;
+/**
+ * The capacity of the spare pool of a depth, as a multiple of the main pool's. One reservation may exceed it. A pool
+ * whose callers are refused instead of waiting needs `large` spares.
+ */
+export const SPARES = { small: () => 1 / 32, large: (depth: number) => [0, 1 / 2, 1 / 4][depth] ?? 1 / 32 };
 /**
  * The largest reservation in the spare pool of a depth, as a multiple of the main pool's capacity. It falls with the
  * depth, because one tenant can use all spare pools below its own prefix.
@@ -36,10 +39,13 @@ export class ReadPool {
   /** The depth of each dominant prefix. */
   readonly #dominant = new Map<string, number>();
 
-  constructor(capacity: number) {
+  constructor(capacity: number, spareShareAt: (depth: number) => number = SPARES.small) {
     this.#capacity = capacity;
     this.#main = new FairSemaphore(capacity);
-    this.#spares = Array.from({ length: PREFIX_DEPTH + 1 }, () => new FairSemaphore(capacity * SPARE_SHARE));
+    this.#spares = Array.from(
+      { length: PREFIX_DEPTH + 1 },
+      (_, depth) => new FairSemaphore(capacity * spareShareAt(depth)),
+    );
   }
 
   get hasWaiters(): boolean {
