@@ -256,7 +256,7 @@ test('woken calls that lack their topics load them in steps', async () => {
   await queue.enqueue('other', { payload: 1 });
   const steps = vi.spyOn(StepScheduler.prototype, 'turn');
   await queue.configure('a/*', { weight: 2 });
-  await vi.waitFor(() => expect(steps.mock.calls.filter(([name]) => name?.endsWith('/0000'))).toHaveLength(5));
+  await vi.waitFor(() => expect(steps.mock.calls.filter(([name]) => /^a\/\d+\/\*$/.test(name ?? ''))).toHaveLength(5));
 });
 
 test('the feeds of one key hold a bounded number of names, and push out no feed of another key', async () => {

@@ -35,8 +35,12 @@ describe.skipIf(database === null)('the database in memory agrees with Cassandra
     await keyspace.database.write(mutations);
   }
 
-  /** Few keys and few timestamps, so that writes collide and tie. */
-  function drawMutation(random: Random, topic: string): Mutation {
+  /**
+   * Few keys and few timestamps, so that writes collide and tie.
+   * @param extraTtlS differs between writes. The later expiry wins a tie, in whole seconds, and the two databases read
+   * their clocks at different moments. So only the cells of one write may have the same time to live
+   */
+  function drawMutation(random: Random, topic: string, extraTtlS: number): Mutation {
     const [time, tier, id] = [random.int(1, 8), random.int(0, 1), random.int(0, 5)];
     const log = { topic, segment: random.int(0, 1), tier };
     const kind = random.weighted({ put: 12, row: 2, task: 2, range: 2, parts: 2, partition: 0.3 });
@@ -52,7 +56,7 @@ describe.skipIf(database === null)('the database in memory agrees with Cassandra
       version: random.pick([null, -300, -1, 0, 1, 300]),
       ...(random.chance(0.5) && { payload: random.pick([null, ...TEXTS, HALF_AN_EMOJI]) }),
     };
-    const ttl = random.chance(0.4) && { ttlS: random.pick([0, 1_000, 5_000]) };
+    const ttl = random.chance(0.4) && { ttlS: random.pick([0, 1_000 + extraTtlS, 5_000 + extraTtlS]) };
     return { kind: 'put', table: TASK, cells: { ...log, id, part, ...values }, time, ...ttl };
   }
 
@@ -61,7 +65,7 @@ describe.skipIf(database === null)('the database in memory agrees with Cassandra
     for (let round = 0; round < ROUNDS; round++) {
       const topic = `t${round}`;
       for (let count = 0; count < OPERATIONS; count++) {
-        await write(Array.from({ length: random.int(1, 3) }, () => drawMutation(random, topic)));
+        await write(Array.from({ length: random.int(1, 3) }, () => drawMutation(random, topic, 10 * count)));
         const key = { topic, segment: random.int(0, 1), tier: random.int(0, 1) };
         const common = {
           table: TASK,
