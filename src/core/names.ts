@@ -82,8 +82,13 @@ export function checkSelector(topic: unknown, path = '/topic'): { readonly text:
 /** Ranks a UTF-16 code unit so that surrogates sort last, because they encode the highest code points. */
 const codePointRank = (unit: number): number => (unit < 0xd800 ? unit : unit < 0xe000 ? unit + 0x2000 : unit - 0x800);
 
+const HIGH_UNIT = /[\ud800-\uffff]/;
+const SHORT_NAME = 16;
+
 /** Compares names as the databases do: by their bytes in UTF-8. The operator `<` would sort emoji before U+E000. */
 export function compareNames(a: string, b: string): number {
+  // The native comparison is far faster for long names, and right unless both have a unit that `codePointRank` changes.
+  if (a.length > SHORT_NAME && !(HIGH_UNIT.test(a) && HIGH_UNIT.test(b))) return a < b ? -1 : Number(a > b);
   for (let i = 0; i < a.length && i < b.length; i++) {
     const [one, other] = [a.charCodeAt(i), b.charCodeAt(i)];
     if (one !== other) return codePointRank(one) - codePointRank(other);

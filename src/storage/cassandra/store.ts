@@ -34,6 +34,7 @@ import {
 } from '../store.ts';
 import { type KeyOf, type Rows, shardOfRow, type Table } from '../tables.ts';
 import { maxRetainedBytes, maxUnwrittenBytes } from './buffer-limits.ts';
+import { firstSorted } from './first-sorted.ts';
 import type { Journal } from './journal.ts';
 import type { Keyspace } from './keyspace.ts';
 import { LargeContent } from './large-content.ts';
@@ -236,9 +237,9 @@ export class CassandraStore implements AuditableStore {
       const pages = await Promise.all(lanes.map((lane) => this.#keyspace.indexes.active(shard, lane, from, limit)));
       const entries = [...this.#buffer.checkpointsOf(shard)]
         .filter(({ lane, topic }) => lane !== null && lanes.includes(lane) && compareNames(topic, from) >= 0)
-        .map(({ topic, listedAt }) => ({ topic, listedAt: listedAt! }))
-        .sort((a, b) => compareNames(a.topic, b.topic));
-      return mergeActivePages([...pages, activePage(entries.slice(0, limit), limit)]);
+        .map(({ topic, listedAt }) => ({ topic, listedAt: listedAt! }));
+      const first = firstSorted(entries, limit, (a, b) => compareNames(a.topic, b.topic));
+      return mergeActivePages([...pages, activePage(first, limit)]);
     });
   }
 
@@ -248,7 +249,7 @@ export class CassandraStore implements AuditableStore {
       const unwritten = [...this.#buffer.checkpointsOf(shard)]
         .flatMap(({ timerAt, topic }) => (timerAt === null ? [] : { timerAt, topic }))
         .filter((timer) => compareTimers(timer, from) >= 0 && compareTimers(timer, next!) < 0);
-      const all = [...entries, ...unwritten].sort(compareTimers);
+      const all = firstSorted([...entries, ...unwritten], limit + 1, compareTimers);
       return all.length > limit ? timerPage(all.slice(0, limit), limit) : { entries: all, next };
     });
   }

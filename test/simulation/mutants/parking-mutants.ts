@@ -172,7 +172,7 @@ export const PARKING_MUTANTS: readonly Mutant[] = [
   one(
     'unwritten-entries-missed',
     'the feeder does not see the entries that the write-behind has yet to write',
-    '[...pages, activePage(entries.slice(0, limit), limit)]',
+    '[...pages, activePage(first, limit)]',
     'pages',
     { store: 'cassandra' },
   ),
