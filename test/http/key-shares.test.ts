@@ -382,7 +382,7 @@ it.each([
   ['POST /v1/leases', ['Origin: http://other.test'], 403],
 ])('in a flood, %s waits in the key scheduler', async (line, headers, status) => {
   const { port } = await start({});
-  const isFree = vi.spyOn(KeyScheduler.prototype, 'hasTimeForProbe').mockReturnValue(false);
+  const isFree = vi.spyOn(KeyScheduler.prototype, 'admitsProbe').mockReturnValue(false);
   const queued = vi.spyOn(KeyScheduler.prototype, 'queue');
   onTestFinished(() => void [isFree, queued].map((spy) => spy.mockRestore()));
   const raw = await sendRaw(port, rawHead(line, ...headers));
@@ -398,4 +398,21 @@ it("a key's only request leaves memory for answers if others hold much of it", a
   rest.add(rest.limit * 0.4);
   accounts.peers.add('rest', rest.limit * 0.4);
   expect([fits(0.33), fits(0.2)]).toEqual([false, true]);
+});
+
+it("a key's running calls are limited, although their clients have only pipelined them", async () => {
+  const { queue, port, newKey, post, good } = await start({ budgets: { connections: 64 } });
+  const [{ key }, finished] = [await newKey({}), Promise.withResolvers<void>()];
+  const enqueue = queue.enqueueMany.bind(queue);
+  const hanging = vi
+    .spyOn(queue, 'enqueueMany')
+    .mockImplementation((...args) => finished.promise.then(() => enqueue(...args)));
+  const request = rawRequest('POST /v1/tasks', key, '{"tasks":[{"topic":"t","payload":1}]}');
+  await Promise.all(times(20, () => sendRaw(port, request.repeat(16))));
+  await eventually(() => hanging.mock.calls.length === 64 + 256);
+  expect((await post('/v1/leases', {}, bearer(key))).json).toMatchObject({ code: 'busy' });
+  expect((await post('/v1/leases/settle', { ack: [{ leaseId: 'unknown' }] }, bearer(key))).status).toBe(200);
+  expect((await good.call('/v1/leases', {})).status).toBe(200);
+  finished.resolve();
+  await eventually(async () => (await post('/v1/leases', {}, bearer(key))).status === 200);
 });

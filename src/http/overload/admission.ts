@@ -55,6 +55,11 @@ const WATCHED = { bytes: 400, free: 50 };
  * - `budgeted`: each call holds up to about 100 KB outside the budgets. Otherwise only its connection would bound that.
  */
 const MAX_ABANDONED = { unbudgeted: 64, budgeted: 256 };
+/**
+ * How far a key's running calls, abandoned or not, may exceed the server's limit of connections. `MAX_ABANDONED` is not
+ * enough, because a key can start thousands of pipelined calls and then abandon them all.
+ */
+const EXTRA_CALLS = { usual: 256, settle: 512 };
 
 /**
  * An admission holds the reservations of one request, both in the server's budgets and in the account of its key.
@@ -113,7 +118,7 @@ export class Admission {
    */
   schedule(proceed: () => void, refuse: (error: Error) => void, hasBegun = false): void {
     const { keyScheduler } = this.#context;
-    if ((this.#budget === 'service' && keyScheduler.hasTimeForProbe()) || keyScheduler.mayBypass()) proceed();
+    if ((this.#budget === 'service' && keyScheduler.admitsProbe()) || keyScheduler.mayBypass()) proceed();
     else if (this.#isGone) refuse(clientGone());
     else {
       const announced = Number(this.#response.req.headers['content-length']);
@@ -253,23 +258,26 @@ export class Admission {
   /**
    * Runs the handler. The request keeps its reservations meanwhile, even after a disconnect. Otherwise a reconnecting
    * client could start any number of handlers.
-   * @throws QueueError `busy` if the key's unsent answers fill its share of memory, or too many of its calls are
-   * abandoned. The handler has then not run, so nothing has changed
+   * @param isForwarded whether the call comes from another server, whose connections do not count against the limit
+   * @throws QueueError `busy` if the key's unsent answers fill its share of memory, or too many of its calls
+   * still run. The handler has then not run, so nothing has changed
    */
-  work(handler: () => unknown): unknown {
+  work(handler: () => unknown, isForwarded: boolean): unknown {
     if (this.#budget !== 'service') this.#checkShare('rest', 0, this.#ownRest);
-    const isLimited = this.#budget !== 'service' && this.#account !== this.#budgets.accounts.peers;
-    if (isLimited && this.#abandoned >= MAX_ABANDONED[this.#budget === undefined ? 'unbudgeted' : 'budgeted']) {
+    if (this.#hasTooManyCalls(isForwarded)) {
       this.#budgets.countRefusal('key-share');
       throw new QueueError(
         'busy',
-        'Earlier calls of this key still run, although their connections are closed; try again in a moment',
+        'Too many calls of this key still run, perhaps on closed connections; try again in a moment',
       );
     }
+    const counted = Number(!isForwarded);
     const done = (): void => {
+      this.#account.running -= counted;
       this.#isWorking = false;
       this.#releaseIfOver();
     };
+    this.#account.running += counted;
     let result: unknown;
     this.#isWorking = true;
     try {
@@ -336,6 +344,15 @@ export class Admission {
     const { bytes, factor, bytesOverShare } = FREE_ANSWER;
     const fits = this.#budgets.fitsShare(this.#account, 'rest', answerBytes, this.#ownRest);
     return answerBytes > (fits ? bytes + factor * this.#bodyBytes : bytesOverShare + this.#ownRest);
+  }
+
+  #hasTooManyCalls(isForwarded: boolean): boolean {
+    const [account, budget, { accounts, limits }] = [this.#account, this.#budget, this.#budgets];
+    if (budget === 'service' || account === accounts.peers) return false;
+    if (this.#abandoned >= MAX_ABANDONED[budget === undefined ? 'unbudgeted' : 'budgeted']) return true;
+    return (
+      !isForwarded && account.running >= limits.connections + EXTRA_CALLS[budget === 'settle' ? 'settle' : 'usual']
+    );
   }
 
   /** The number of the key's abandoned calls that use the same budgets as this request. */

@@ -57,11 +57,11 @@ const PARTS = 8;
 /** Returns the part of the memory budget that is for published payloads, in bytes. */
 export const inputShareOf = (memoryBytes: number): number => Math.floor(memoryBytes * INPUT_OF_MEMORY);
 
-/** One of the two pools of the memory budget, in bytes. */
 /** Up to this fraction of the memory for answers, a reservation counts as small. See `fitsShare`. */
 const SMALL_OF_REST = 1 / 8;
 const TINY_ANSWER_BYTES = 4 * 1024;
 
+/** One of the two pools of the memory budget, in bytes. */
 export class MemoryPool {
   readonly reason: 'input' | 'rest';
   readonly limit: number;

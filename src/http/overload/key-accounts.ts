@@ -38,6 +38,8 @@ export class Account {
   readonly share: number;
   /** Whether the server has noticed that the key is revoked or expired. */
   hasEnded = false;
+  /** The number of the key's running handlers, apart from those of forwarded calls. */
+  running = 0;
   /** The number of handlers that still run, although their clients have disconnected, by the `Budget` of their route. */
   readonly abandoned = new Map<string | undefined, number>();
   /** The number of the key's running queries, as counted by `KeyScheduler.meter`. */

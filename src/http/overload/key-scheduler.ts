@@ -43,8 +43,8 @@ const ALONE_SLICE_MS = 20;
  * work makes each round take 20 ms.
  */
 const SAVINGS = { share: 1 / 8, maxMs: 20 };
-/** How long requests may skip the scheduler in each turn of the event loop. See `hasTimeForProbe`. */
-const PROBES_MS = 2;
+/** How many requests may skip the scheduler in each turn of the event loop. See `admitsProbe`. */
+const PROBES_PER_TURN = 8;
 const EVENT_LOOP = { soon: setImmediate, monotonic: () => performance.now() };
 
 /**
@@ -92,7 +92,7 @@ export class KeyScheduler {
   readonly #onRefusal: () => void;
   readonly #requiresKeys: boolean;
   readonly #endOfLongTurn = eventLoopYielder(ALONE_SLICE_MS);
-  readonly #endOfProbes = eventLoopYielder(PROBES_MS);
+  #probesInTurn = 0;
   /** The key that `#chargeUntilWait` is timing now. `meter` does not charge it meanwhile, which would count twice. */
   #inSlice: Account | null = null;
   #isRunning = false;
@@ -116,11 +116,12 @@ export class KeyScheduler {
   }
 
   /**
-   * Whether a health check or a similar request may skip the scheduler. The first in a turn of the event loop always
+   * Whether a health check or a similar request may skip the scheduler. The first few in a turn of the event loop
    * may. A flood must queue, because anyone can send one.
    */
-  hasTimeForProbe(): boolean {
-    return this.#endOfProbes() === null;
+  admitsProbe(): boolean {
+    if (this.#probesInTurn === 0) setImmediate(() => (this.#probesInTurn = 0));
+    return ++this.#probesInTurn <= PROBES_PER_TURN;
   }
 
   /** Whether any key with prefixes has called within `ACTIVE_MS`. */

@@ -54,7 +54,7 @@ export function admitRequests(app: App, context: RouteContext, maxBodyBytes: num
   app.addHook('onRoute', (route) => {
     const { handler } = route;
     route.handler = function (request, reply) {
-      return request.admission.work(() => handler.call(this, request, reply));
+      return request.admission.work(() => handler.call(this, request, reply), route.config?.access === 'servers');
     };
   });
 
