@@ -50,8 +50,8 @@ interface ShardTimers {
   skippedAt: number;
   /** When the reader returns to `skippedAt`, in monotonic time. */
   returnAt: number;
-  /** The due timers whose topics are still loading in the background (`loading/slow-loads.ts`). */
-  readonly loading: Set<TimerEntry>;
+  /** The due timers whose topics are still loading in the background, by their time and topic. */
+  readonly loading: Map<string, TimerEntry>;
   /**
    * When the latest read of the index began. A resident topic's timer at or before this time counts as fired, even if
    * the reader has not reached its entry yet.
@@ -80,7 +80,7 @@ function timerOf({ logs }: Topic): number {
 /** The reader has loaded the topic of every timer that is earlier than this time. */
 function loadedUpTo({ position, skippedAt, loading }: ShardTimers): number {
   let first = Math.min(position.timerAt, skippedAt);
-  for (const { timerAt } of loading) first = Math.min(first, timerAt);
+  for (const { timerAt } of loading.values()) first = Math.min(first, timerAt);
   return first;
 }
 
@@ -113,7 +113,7 @@ export class TimerReader {
       reached: position,
       skippedAt: NEVER,
       returnAt: 0,
-      loading: new Set<TimerEntry>(),
+      loading: new Map<string, TimerEntry>(),
       firedUpTo: Number.NEGATIVE_INFINITY,
       isBehind: true,
       steppingAt: NEVER,
@@ -265,9 +265,12 @@ export class TimerReader {
 
   /** Keeps a timer in `loading` until its topic's slow load ends, so that the stored position cannot pass the timer. */
   async #followLoad(shard: number, timers: ShardTimers, timer: TimerEntry, load: Promise<boolean>): Promise<void> {
-    timers.loading.add(timer);
+    const name = `${timer.timerAt}/${timer.topic}`;
+    // A retry reads the same timers again.
+    if (timers.loading.has(name)) return;
+    timers.loading.set(name, timer);
     if (!(await load)) this.#skip(timers, timer.timerAt);
-    timers.loading.delete(timer);
+    timers.loading.delete(name);
     timers.hasProgress = true;
     this.#steps.set(shard, this.#engine.env.now());
   }
