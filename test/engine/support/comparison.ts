@@ -3,6 +3,7 @@ import { deepStrictEqual as equal, ok } from 'node:assert';
 import { LIST_ORDERS, type Queue, TASK_STATES, type TaskInfo, type TaskInput } from '../../../src/api/queue.ts';
 import type { QueueError } from '../../../src/core/errors.ts';
 import { KNOBS } from '../../../src/core/knobs.ts';
+import { PURGED_REASON } from '../../../src/engine/state/transitions.ts';
 import type { Random } from '../../simulation/random.ts';
 import { allPages } from '../../support/pages.ts';
 import { Reference, SETTINGS, type Task } from './reference.ts';
@@ -166,11 +167,20 @@ export class Comparison {
     }
     const filter = { ...this.#maybe(0.6, 'state', TASK_STATES), ...this.#maybe(0.3, 'contains', ['no. 1']) };
     const request = { ...filter, order: random.pick(LIST_ORDERS), limit: random.pick([2, 100]) };
-    const pages = await allPages((from) => ask((queue) => queue.tasks(this.topic, { ...request, ...from })));
-    const listed = pages.flatMap((page) => page.tasks);
+    const list = async () =>
+      (await allPages((from) => ask((queue) => queue.tasks(this.topic, { ...request, ...from })))).flatMap(
+        ({ tasks }) => tasks,
+      );
+    const listed = await list();
     const isAsked = ({ state, payload }: Task): boolean =>
       state === (filter.state ?? state) && String(payload).includes(filter.contains ?? '');
     const asked = reference.tasks.filter((task) => reference.isKept(task) && isAsked(task));
+    // After a fault, a purge ends in the background. It moves delayed tasks into their logs, perhaps behind the cursor
+    // of the list. Each moves only once, so a second list must have it.
+    if (this.#target.mayMissTasks && listed.length < asked.length) {
+      const ids = new Set(listed.map(({ id }) => id));
+      listed.push(...(await list()).filter(({ id, reason }) => reason === PURGED_REASON && !ids.has(id)));
+    }
     equal(listed.map(shown).sort(), asked.map(shown).sort());
   }
 
