@@ -70,8 +70,8 @@ import { Throttled, WriteThrottle } from './writing/write-throttle.ts';
 import { type Pacer, WriteWindow } from './writing/write-window.ts';
 
 /**
- * The maximum bytes of large rows that one decision may load or rewrite. That is far more than a step (`KNOBS.stepBytes`) or the
- * largest row. If a bug reaches this limit, one call fails instead of the whole process.
+ * The maximum bytes of large rows that one decision may load or rewrite. That is far more than a step
+ * (`KNOBS.stepBytes`) or the largest row. If a bug reaches this limit, one call fails instead of the whole process.
  */
 const MAX_DECISION_BYTES = 128 * 1024 * 1024;
 const FULL_OF_LEASES =
