@@ -43,6 +43,13 @@ test.each(['enqueue', 'enqueueMany'])('%s waits while topics with due work overf
   expect(queue.status().enqueued).toBe(600);
 });
 
+test('topics without leases or due work keep at most half of the memory', async () => {
+  const { queue } = await startedWithStuckPromoter(0);
+  await fill(queue, namesOf('t', 1_000), 1);
+  await queue.enqueue('last', { payload: 1 });
+  expect(queue.status().topicMemory).toBeCloseTo(0.5, 1);
+});
+
 const LOADING_CALLS: Readonly<Record<string, (queue: Queue, topic: string) => Promise<unknown>>> = {
   list: (queue, topic) => queue.topics({ prefix: topic }),
   read: (queue, topic) => queue.topic(topic),
@@ -59,13 +66,14 @@ test.each(Object.entries(LOADING_CALLS))('a %s loads no more due topics than fit
   const readTimers = server.store.readTimers.bind(server.store);
   server.store.readTimers = (...args) => promoting.promise.then(() => readTimers(...args));
   await server.pass(3_600_000);
-  const before = queue.status().residentTopics;
+  // The topics without due work have filled half of the budget.
+  const fitting = 2 * queue.status().residentTopics;
   const onEnd = vi.fn();
   const calling = (async () => {
     for (const topic of topics.slice(-1_000)) await call(queue, topic);
   })().then(onEnd);
   for (let turn = 0; turn < 1_000; turn++) await server.pass(1);
-  expect(queue.status().residentTopics).toBeLessThan(before + 150);
+  expect(queue.status().residentTopics).toBeLessThan(fitting + 150);
   promoting.resolve();
   while (onEnd.mock.calls.length === 0) await Promise.race([server.pass(10), calling]);
 });

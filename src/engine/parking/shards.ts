@@ -8,7 +8,7 @@
 import { KNOBS } from '../../core/knobs.ts';
 import { within } from '../../core/runtime.ts';
 import type { Loader } from '../loading/loader.ts';
-import { type Topic, TYPICAL_TOPIC_BYTES } from '../state/topic.ts';
+import type { Topic } from '../state/topic.ts';
 import { activeEntries } from './active-names.ts';
 import type { ParkingContext } from './context.ts';
 import type { Feeder } from './feeder.ts';
@@ -72,7 +72,7 @@ export class Shards {
       timerReader.enter(key.shard, timersFrom);
     }
     const { topics } = state.prefixes.sums;
-    if (topics * TYPICAL_TOPIC_BYTES <= state.residents.limits.topicBytes) {
+    if (state.residents.hasRoomFor(topics)) {
       // Preloads all active topics. Errors are ignored, because the feeder finds any topics that were not loaded.
       const isAwaited = topics <= KNOBS.awaitedTopics;
       const pageTopics = isAwaited || !commits.isRemote ? KNOBS.indexPageTopics : KNOBS.backgroundTopics;

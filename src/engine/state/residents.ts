@@ -7,8 +7,8 @@
  * | group   | topics                                             | evicted                                     |
  * | ------- | -------------------------------------------------- | ------------------------------------------- |
  * | spare   | idle ones, and parked ones (see `Topic.isParked`)  | above `spareTopics`, or above `topicBytes`  |
- * | used    | other active ones                                  | above `topicBytes`, after most spare topics |
- * | due     | those that an eviction has found to have due work  | as `used` ones, after their next change     |
+ * | used    | other active ones                                  | above half of `topicBytes` (`USED_SHARE`)   |
+ * | due     | those that an eviction has found to have due work  | above `topicBytes`, after all others        |
  * | leaving | those whose index entries the next commit corrects | after that commit                           |
  * | pinned  | those with leases, and active quarantined ones     | never                                       |
  *
@@ -21,13 +21,18 @@ import { LinkedList } from '../util/linked-list.ts';
 import { NameIndex } from './name-index.ts';
 import { Prefixes } from './prefixes.ts';
 import { type Owns, RowCache } from './row-cache.ts';
-import type { ResidentGroup, Topic } from './topic.ts';
+import { type ResidentGroup, type Topic, TYPICAL_TOPIC_BYTES } from './topic.ts';
 
 /**
  * The share of `topicBytes` that idle and parked topics keep in a full cache. Without it, each lease call would reload
  * the empty topics that it names, and parked topics would be evicted before a lease call reaches them.
  */
 const SPARE_SHARE = 1 / 8;
+/**
+ * The share of `topicBytes` that the group `used` may take. The rest stays free unless leases or due work need it,
+ * because a garbage collection can stall a busy server for about 1.5 ms per megabyte of live objects.
+ */
+const USED_SHARE = 1 / 2;
 
 export interface ResidentLimits {
   readonly shards: number;
@@ -108,9 +113,19 @@ export class Residents {
     return this.topics.size - this.#groups.spare.size;
   }
 
+  /** Whether this many active topics of a typical size can stay resident. */
+  hasRoomFor(topics: number): boolean {
+    return topics * TYPICAL_TOPIC_BYTES <= USED_SHARE * this.limits.topicBytes;
+  }
+
   /** Whether `evict` has work. */
   get isOverBudget(): boolean {
-    return this.#groups.spare.size > this.limits.spareTopics || this.bytes > this.limits.topicBytes;
+    return this.#groups.spare.size > this.limits.spareTopics || this.#mustEvictUsed;
+  }
+
+  get #mustEvictUsed(): boolean {
+    const { topicBytes } = this.limits;
+    return this.bytes > topicBytes || this.#groups.used.bytes > USED_SHARE * topicBytes;
   }
 
   /**
@@ -150,8 +165,8 @@ export class Residents {
     const { spareTopics, topicBytes } = this.limits;
     const hasSurplus = (): boolean => spare.size > spareTopics || spare.bytes > SPARE_SHARE * topicBytes;
     this.#evictFrom(spare, upTo, mayWrite, (kept) => kept < maxKept && this.isOverBudget && hasSurplus());
-    for (const group of [used, spare])
-      this.#evictFrom(group, upTo, mayWrite, (kept) => kept < maxKept && this.bytes > topicBytes);
+    this.#evictFrom(used, upTo, mayWrite, (kept) => kept < maxKept && this.#mustEvictUsed);
+    this.#evictFrom(spare, upTo, mayWrite, (kept) => kept < maxKept && this.bytes > topicBytes);
     // Stops after `KNOBS.stepRows` due topics that cannot be evicted, because a full scan after each commit would be
     // slow. Most of them leave the group anyway once a service has done their work.
     this.#evictFrom(due, upTo, mayWrite, (kept) => kept < KNOBS.stepRows && this.bytes > topicBytes);

@@ -8,7 +8,7 @@ export const PARKING_MUTANTS: readonly Mutant[] = [
   one(
     'start-loads-all',
     'a start loads all topics, however many there are',
-    'topics * TYPICAL_TOPIC_BYTES <= state.residents.limits.topicBytes',
+    'state.residents.hasRoomFor(topics)',
     'true',
     BY_TEST,
   ),
