@@ -39,7 +39,7 @@ export const KNOBS = {
   /** After a handover, the engine checks this many resident topics for eviction in each turn of the event loop. */
   evictionsPerTurn: 1_000,
   /** The number of names in one chunk of the sorted index of topics. */
-  nameChunk: 1_000,
+  nameChunk: 250,
   /** The page size of the completion scanner. It must exceed one topic's 13 rows: 12 checkpoints and its settings. */
   scannerPageRows: 200,
   /** The number of topics that one step loads through an index. */
@@ -353,6 +353,8 @@ export const KNOBS = {
    * The maximum number of concurrent reads of tables. It bounds how many reads can queue ahead of a commit in a node.
    */
   concurrentReads: 256,
+  /** The maximum number of reads in flight while a tenant is active (`read-scheduler.ts`). */
+  pacedReads: 16,
   /** The maximum number of rows that concurrent reads ask for. */
   concurrentRows: 4_000,
   /** A read of up to this many rows does not count for `concurrentRows`, so it never waits behind long ones. */

@@ -59,3 +59,19 @@ test('long reads are limited by their rows, until they fall silent, and short on
   await Promise.all(reads);
   expect(read).toHaveBeenCalledTimes(200);
 });
+
+test('paced reads are few, tenants take turns, and reads without an answer do not stop the others', async () => {
+  const env = manualEnvironment();
+  const scheduler = new ReadScheduler(env);
+  scheduler.isPaced = () => true;
+  const { promise: answers, resolve: answer } = Promise.withResolvers<void>();
+  const read = vi.fn(() => answers);
+  const reads = Array.from({ length: 200 }, () => scheduler.run('evil/t', read));
+  const other = scheduler.run('good/t', async () => read.mock.calls.length);
+  expect(read).toHaveBeenCalledTimes(KNOBS.pacedReads);
+  await env.advance(10);
+  expect(await other).toBe(KNOBS.pacedReads + 1);
+  answer();
+  await Promise.all(reads);
+  expect(read).toHaveBeenCalledTimes(200);
+});

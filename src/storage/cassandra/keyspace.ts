@@ -14,6 +14,7 @@ import type { Connection } from './wide-column.ts';
 export interface Keyspace extends Connection {
   readonly clock: DatabaseClock;
   readonly reader: TableReader;
+  readonly reads: ReadScheduler;
   readonly breaker: ReadBreaker;
   readonly indexes: IndexTables;
   readonly shards: number;
@@ -40,6 +41,7 @@ export async function startKeyspace(
   return {
     ...connection,
     clock,
+    reads,
     breaker,
     indexes,
     shards,

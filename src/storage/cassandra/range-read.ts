@@ -1,8 +1,9 @@
 /** A range read fetches one partition page by page, and merges the pages with the unwritten rows of the row buffer. */
 import type { Table } from '../tables.ts';
+import { firstSorted } from './first-sorted.ts';
 import { compareRows, layoutOf, type Row, rowName, valueIn } from './partition-layout.ts';
 import type { RowBuffer } from './row-buffer.ts';
-import { isWithin } from './row-buffer-entries.ts';
+import { isWithin, type Partition } from './row-buffer-entries.ts';
 import type { PlaceholderRun, TableReader } from './table-reader.ts';
 
 /**
@@ -51,7 +52,8 @@ export class RangeRead {
   }
 
   /**
-   * Skips the placeholders that follow a page without rows. The table must have no chunks.
+   * If the last page had only placeholders of deleted rows, skips the placeholders that follow it. Use it only for
+   * tables that store no content in chunks.
    * @returns the skipped run. Null: there is none
    */
   async skipPlaceholders(): Promise<PlaceholderRun | null> {
@@ -61,26 +63,29 @@ export class RangeRead {
     return run;
   }
 
-  /** The rows that the fetched pages cover, in their latest state. */
-  rows(): readonly Row[] {
+  /** The first `limit` rows that the fetched pages cover, in their latest state. */
+  rows(limit: number): readonly Row[] {
     const table = this.#table;
     const partition = this.#buffer.partition(table, this.#from ?? {});
-    if (partition === undefined) return this.#stored.map((row) => this.#reader.checkContent(table, row));
-    const rows = new Map(this.#stored.map((row) => [rowName(table, row), row]));
-    for (const [name, entry] of partition.entries) {
-      if (entry.latest === null) rows.delete(name);
-      else if (entry.table === table && this.#covers(entry.key)) rows.set(name, entry.latest);
-    }
-    return [...rows.values()]
-      .filter((key) => !partition.trims.some(({ range }) => isWithin(range, { table, key })))
-      .map((row) => this.#reader.checkContent(table, row))
-      .sort((a, b) => compareRows(table, a, b));
+    const rows = partition === undefined ? this.#stored.slice(0, limit) : this.#mergedWith(partition, limit);
+    return rows.map((row) => this.#reader.checkContent(table, row));
   }
 
   /** The first `limit` of `rows`, and the last key that they cover. Null: they reach the end of the range. */
   page(limit: number): { readonly rows: readonly Row[]; readonly last: Row | null } {
-    const rows = this.rows();
+    const rows = this.rows(limit + 1);
     return { rows: rows.slice(0, limit), last: rows.length > limit ? rows[limit - 1]! : this.last };
+  }
+
+  #mergedWith({ entries, trims }: Partition, limit: number): readonly Row[] {
+    const table = this.#table;
+    const rows = new Map(this.#stored.map((row) => [rowName(table, row), row]));
+    for (const [name, entry] of entries) {
+      if (entry.latest === null) rows.delete(name);
+      else if (entry.table === table && this.#covers(entry.key)) rows.set(name, entry.latest);
+    }
+    const untrimmed = rows.values().filter((key) => !trims.some(({ range }) => isWithin(range, { table, key })));
+    return firstSorted(untrimmed, limit, (a, b) => compareRows(table, a, b));
   }
 
   #covers(key: object): boolean {

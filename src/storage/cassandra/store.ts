@@ -74,6 +74,7 @@ export class CassandraStore implements AuditableStore {
   constructor(keyspace: Keyspace, journal: Journal, isTenantActive = () => false) {
     const { database, runtime } = keyspace;
     const writer = new TableWriter(keyspace, journal);
+    keyspace.reads.isPaced = isTenantActive;
     this.#buffer = new RowBuffer(runtime.monotonic, keyspace.shards);
     this.description = database.name;
     this.shards = keyspace.shards;
@@ -191,7 +192,7 @@ export class CassandraStore implements AuditableStore {
   ): Promise<readonly Row[]> {
     return this.#readContent('task', [{ topic }], async () => {
       const segments: RangeRead[] = [];
-      const found = () => segments.flatMap((segment) => segment.rows());
+      const found = () => segments.flatMap((segment) => segment.rows(limit));
       for (let next = id; ;) {
         const rows = found();
         if (rows.length >= limit) return rows.slice(0, limit);
@@ -223,7 +224,7 @@ export class CassandraStore implements AuditableStore {
       const merge = this.#merger.beforeRead(table);
       const read = this.#rangeRead(table, '>', after);
       await read.fetch(limit, HEAD_COLUMNS[table]);
-      if (!read.isEnd && read.rows().length === 0) {
+      if (!read.isEnd && read.rows(1).length === 0) {
         const run = await read.skipPlaceholders();
         if (run !== null) merge(run);
         await read.fetch(limit, HEAD_COLUMNS[table]);
@@ -260,8 +261,8 @@ export class CassandraStore implements AuditableStore {
       const read = this.#rangeRead(table, '>=', from);
       for (;;) {
         await read.fetch(limit);
-        const rows = read.rows();
-        if (read.isEnd || rows.length >= limit) return rows.slice(0, limit);
+        const rows = read.rows(limit);
+        if (read.isEnd || rows.length === limit) return rows;
       }
     });
   }

@@ -80,6 +80,7 @@ const SMALL: Readonly<Record<keyof Knobs, readonly number[]>> = {
   batchRows: [1, 3, 10],
   concurrentBatches: [4, 8],
   concurrentReads: [4, 8],
+  pacedReads: [2, 4],
   pageRows: [2, 5],
   scanRows: [3, 20],
   readKeys: [1, 4],
