@@ -25,6 +25,7 @@ export interface ParkingContext {
   };
   readonly hasLoadedAll: boolean;
   backOff(error: TopicsUnavailableError): void;
+  logFailedRead(error: unknown): void;
   hasNoTasks(topic: string): boolean;
   owns(table: Table, key: object): boolean;
   execute<A>(decide: () => A, needsCommit?: (answer: A) => boolean): Promise<A>;

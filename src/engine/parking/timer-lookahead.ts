@@ -15,7 +15,6 @@ import { KNOBS } from '../../core/knobs.ts';
 import { afterPrefix, commonPrefixOf } from '../../core/names.ts';
 import { compareTimers, type TimerEntry } from '../../storage/indexes.ts';
 import { PartitionUnavailableError } from '../../storage/store.ts';
-import { TopicsLoadingError, type TopicsUnavailableError } from '../loading/unavailable-topics.ts';
 import type { StepScheduler } from '../scheduling/step-scheduler.ts';
 import type { ParkingContext } from './context.ts';
 import type { TimerReader } from './timer-reader.ts';
@@ -121,17 +120,12 @@ export class TimerLookahead {
     this.#sample = waiting.filter((timer) => !admitted.has(timer));
     this.#loaded = [...busy, ...next];
     if (next.length === 0) return false;
-    await loadDueTopics(engine, [...new Set(next.map(topicOf))], this.#onSkipped);
-    return true;
-  }
-
-  readonly #onSkipped = (error: TopicsUnavailableError): void => {
-    this.#engine.backOff(error);
-    for (const [topic, load] of error instanceof TopicsLoadingError ? error.loads : []) {
+    for (const [topic, load] of await loadDueTopics(engine, [...new Set(next.map(topicOf))])) {
       this.#loading.add(topic);
       void load.then(() => this.#loading.delete(topic));
     }
-  };
+    return true;
+  }
 }
 
 /**

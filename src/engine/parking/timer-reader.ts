@@ -15,7 +15,6 @@
  */
 import { KNOBS } from '../../core/knobs.ts';
 import { compareTimers, type TimerEntry } from '../../storage/indexes.ts';
-import { TopicsLoadingError, type TopicsUnavailableError } from '../loading/unavailable-topics.ts';
 import { type SystemTimer, TimerQueue } from '../scheduling/timer-queue.ts';
 import type { Topic } from '../state/topic.ts';
 import type { ParkingContext } from './context.ts';
@@ -234,17 +233,13 @@ export class TimerReader {
       if (topic === undefined) absent.add(name);
       else this.track(topic);
     }
-    const skip = (error: TopicsUnavailableError): void => {
-      this.#engine.backOff(error);
-      for (const timer of due.filter(({ topic }) => error.topics.has(topic))) {
-        if (error instanceof TopicsLoadingError)
-          void this.#followLoad(shard, timers, timer, error.loads.get(timer.topic)!);
-        else this.#skip(timers, timer.timerAt);
-      }
-    };
     if (absent.size > 0) {
       timers.steppingAt = due[0]!.timerAt;
-      await loadDueTopics(this.#engine, [...absent], skip).finally(() => (timers.steppingAt = NEVER));
+      const unloaded = await loadDueTopics(this.#engine, [...absent]).finally(() => (timers.steppingAt = NEVER));
+      for (const timer of due) {
+        const load = unloaded.get(timer.topic);
+        if (load !== undefined) void this.#followLoad(shard, timers, timer, load);
+      }
     }
     // Discards the page if the shard has moved meanwhile, or the clock was set back.
     if (this.#timersOf(shard) !== timers || timers.position !== position) return this.#shards.has(shard);
@@ -263,7 +258,10 @@ export class TimerReader {
     await Promise.all([...this.#shards].map(([shard, timers]) => this.#storePosition(shard, timers)));
   }
 
-  /** Keeps a timer in `loading` until its topic's slow load ends, so that the stored position cannot pass the timer. */
+  /**
+   * Keeps a timer in `loading` until its topic's load ends, so that the stored position cannot pass the timer. If the
+   * load fails, schedules a retry.
+   */
   async #followLoad(shard: number, timers: ShardTimers, timer: TimerEntry, load: Promise<boolean>): Promise<void> {
     const name = `${timer.timerAt}/${timer.topic}`;
     // A retry reads the same timers again.

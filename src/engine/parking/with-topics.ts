@@ -64,47 +64,40 @@ export async function withAvailableTopics<A>(
   }
 }
 
+/** The topics that a load has left out. Each promise tells whether its topic has become resident, and never rejects. */
+type UnloadedTopics = ReadonlyMap<string, Promise<boolean>>;
+
 /**
- * Loads the topics of due timers. While a tenant is active, topics load together only if they have the same parent
- * prefix, and the call waits for at most `KNOBS.slowLoadMs`. A tenant can make its own loads wait for long, and must not
- * delay the timers of others with that (Q10).
- * @param onSkipped see `withAvailableTopics`. It gets a `TopicsLoadingError` for the topics that take longer
+ * Loads the topics of due timers. A tenant can make its own loads wait for long, and must not delay the timers of
+ * others with that (Q10). So while a tenant is active, topics load together only if they have the same parent prefix,
+ * and the call waits for at most `KNOBS.slowLoadMs`.
  */
-export async function loadDueTopics(
-  engine: ParkingContext,
-  names: readonly string[],
-  onSkipped: (error: TopicsUnavailableError) => void,
-): Promise<void> {
-  const { env } = engine;
-  if (!env.isTenantActive?.()) return withAvailableTopics(engine, names, () => {}, onSkipped);
-  const unfinished = new Map<string, Promise<boolean>>();
-  let isOverdue = false;
-  const loadGroup = (group: readonly string[]): Promise<void> => {
-    const skipped = new Map<string, Promise<boolean> | false>();
-    const skip = (error: TopicsUnavailableError): void => {
-      if (!isOverdue) onSkipped(error);
-      for (const topic of error.topics) {
-        skipped.set(topic, error instanceof TopicsLoadingError && error.loads.get(topic)!);
-        if (!isOverdue) unfinished.delete(topic);
-      }
-    };
-    const loading = withAvailableTopics(engine, group, () => {}, skip);
-    for (const topic of group)
-      unfinished.set(
-        topic,
-        loading.then(
-          () => skipped.get(topic) ?? true,
-          () => false,
-        ),
-      );
-    return loading.then(() => {
-      if (!isOverdue) for (const topic of group) unfinished.delete(topic);
-    });
-  };
+export async function loadDueTopics(engine: ParkingContext, names: readonly string[]): Promise<UnloadedTopics> {
+  if (!engine.env.isTenantActive?.()) return loadTogether(engine, names);
   const groups = Map.groupBy(names, (name) => commonPrefixOf(name, name));
-  await within(env, KNOBS.slowLoadMs, Promise.all(groups.values().map(loadGroup)), null);
-  isOverdue = true;
-  if (unfinished.size > 0) onSkipped(new TopicsLoadingError(unfinished));
+  const unloaded = await Promise.all(groups.values().map((group) => loadBriefly(engine, group)));
+  return new Map(unloaded.flatMap((topics) => [...topics]));
+}
+
+/** Like `loadTogether`, but leaves out all topics if the load takes longer than `KNOBS.slowLoadMs`. */
+async function loadBriefly(engine: ParkingContext, names: readonly string[]): Promise<UnloadedTopics> {
+  const load = loadTogether(engine, names);
+  const inTime = await within(engine.env, KNOBS.slowLoadMs, load, null);
+  if (inTime !== null) return inTime;
+  load.catch(engine.logFailedRead);
+  const becomesResident = (name: string) => load.then((unloaded) => unloaded.get(name) ?? true).catch(() => false);
+  return new Map(names.map((name) => [name, becomesResident(name)]));
+}
+
+async function loadTogether(engine: ParkingContext, names: readonly string[]): Promise<UnloadedTopics> {
+  const unloaded = new Map<string, Promise<boolean>>();
+  const leaveOut = (error: TopicsUnavailableError): void => {
+    engine.backOff(error);
+    for (const topic of error.topics)
+      unloaded.set(topic, error instanceof TopicsLoadingError ? error.loads.get(topic)! : Promise.resolve(false));
+  };
+  await withAvailableTopics(engine, names, () => {}, leaveOut);
+  return unloaded;
 }
 
 /** A `catch` callback that ignores damaged rows, and rethrows any other error. */
