@@ -19,7 +19,7 @@ export interface Contender {
 interface Load {
   readonly unit: 'tasks/s' | 'ms';
   readonly topics: number;
-  /** The names of the figures, if the load has several. */
+  /** The names of the measured values, such as `p50` and `p99`, if `measure` returns several. */
   readonly figures?: readonly string[];
   /** Runs the load, and returns its figures. @param scale multiplies the usual number of tasks */
   measure(queue: Contender, topics: readonly string[], scale: number): Promise<number | readonly number[]>;

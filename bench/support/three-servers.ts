@@ -64,7 +64,7 @@ export async function countTasks({ queue }: ServerProcess): Promise<number> {
   return ready + delayed + leased + dead;
 }
 
-/** The seconds from the kill of a server until each stage of the failover. */
+/** The seconds from the kill of a server until each stage of the failover, and the number of failed calls. */
 export interface Recovery {
   readonly detected: number;
   readonly enqueuedP99: number;

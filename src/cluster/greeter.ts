@@ -88,7 +88,10 @@ export class Greeter {
     this.#majorityJoins = { count, at, notBefore: at + backoffMs(count, MAJORITY_BACKOFF, this.#env.random()) };
   }
 
-  /** Whether this server has joined by majority vote less than `SETTLING_MS` ago. It then keeps its shards. */
+  /**
+   * Whether this server joined by majority vote less than `SETTLING_MS` ago. During that time, it keeps its shards even
+   * if its links are cut.
+   */
   get isSettling(): boolean {
     return this.#env.monotonic() < this.#majorityJoins.at + SETTLING_MS;
   }

@@ -72,7 +72,7 @@ export class ShardManager {
   #view: View = { servers: [], unreadable: new Set(), shards: [] };
   /** The servers, live or dead, that the last poll has passed to `detector.observe`. */
   #observed: readonly Server[] = [];
-  /** The highest row version among each owner's shards in `#view`, by the owner's name. See `termOf`. */
+  /** The term of each owner in `#view`, by the owner's name. See `termOf`. */
   readonly #terms = new Map<string | null, number>();
   #address: string | null = null;
   #state: JoinState = 'new';
@@ -165,8 +165,8 @@ export class ShardManager {
   }
 
   /**
-   * Returns the highest row version among a server's shards, as of the last poll. Forwarded writes carry this value, so
-   * that the server can refuse a write that arrives late (`write-fence.ts`).
+   * Returns a server's *term*: the latest `since` timestamp among its rows in the table `shard`, as of the last poll.
+   * Forwarded writes carry the term, so that the server can refuse a write that arrives late (`write-fence.ts`).
    */
   termOf(name: string | null): number {
     return this.#terms.get(name) ?? 0;

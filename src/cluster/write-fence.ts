@@ -10,8 +10,8 @@
  *
  * Floors miss one case: the shard moves, the retry goes to the new owner, and the caller exits. The former owner then
  * never learns the floor, and would accept the late write if the shard moved back. So a write also carries the peer's
- * *term*, as the caller knows it: the highest version of that peer's rows in the table `shard`. The peer refuses the
- * write if it has regained a shard since that term.
+ * *term*, as the caller knows it: the latest `since` timestamp of that peer's rows in the table `shard`. The peer
+ * refuses the write if it has regained a shard after that term.
  *
  * A first try may still be running at the peer when its retry arrives. The retry waits for the first try to end.
  * Otherwise the first try could finish last, and overwrite a later write.
@@ -21,15 +21,15 @@ import { LRUCache } from 'lru-cache';
 import { QueueError } from '../core/errors.ts';
 import { KNOBS } from '../core/knobs.ts';
 
-/** The capacity of `#received`, which holds the lowest accepted fencing token for each calling peer and API key. */
+/** The capacity of `#received`, which holds a floor for each calling peer and API key. */
 const RECEIVED_FLOORS = 10_000;
 const ALL_KEYS = '*';
 
 /**
  * The fencing data that each RPC carries:
  * - `key` is the id of the call's API key, or empty if it has none.
- * - `epoch` is the call's fencing token.
- * - `floors` lists the lowest token that the peer may still accept, by API key.
+ * - `epoch` is the caller's epoch when it sent the call.
+ * - `floors` lists the caller's floors by API key.
  */
 export type Stamp = readonly [caller: string, key: string, epoch: number, floors: readonly Floor[]];
 type Floor = readonly [key: string, epoch: number];
@@ -48,8 +48,8 @@ export class WriteFence {
   readonly #id: string;
   #epoch = 0;
   /**
-   * The lowest fencing token that peers may accept for any API key. When `#floors` evicts a key, this value rises to at
-   * least that key's minimum. So peers still refuse the key's late writes.
+   * A floor that applies to all API keys. When `#floors` evicts a key, this value rises to at least that key's floor.
+   * So peers still refuse the key's late writes.
    */
   #commonFloor = 0;
   readonly #floors = new LRUCache<string, number>({
@@ -68,9 +68,8 @@ export class WriteFence {
   }
 
   /**
-   * Builds an RPC's fencing data: the current fencing token (`#epoch`), and the lowest tokens that the peer may accept.
-   * A ping carries these minimums for all API keys, and any other call only for its own key. Both also carry
-   * `#commonFloor`.
+   * Builds an RPC's fencing data: the current epoch, and some floors. A ping carries the floors of all API keys, and any
+   * other call only that of its own key. Both also carry `#commonFloor`.
    */
   stamp(key: string, isPing: boolean): Stamp {
     const floors: Floor[] = isPing ? [...this.#floors] : [[key, this.#floors.peek(key) ?? 0]];
@@ -78,16 +77,16 @@ export class WriteFence {
   }
 
   /**
-   * Makes peers refuse an unanswered write if it arrives late. To do so, it raises the lowest accepted fencing token of
-   * the write's API key. Peers may then also refuse that key's other writes in flight. The router retries those.
+   * Makes peers refuse an unanswered write if it arrives late. To do so, it raises the floor of the write's API key.
+   * Peers may then also refuse that key's other writes in flight. The router retries those.
    */
   giveUp([, key, epoch]: Stamp): void {
     if (epoch >= (this.#floors.peek(key) ?? 0)) this.#floors.set(key, ++this.#epoch);
   }
 
   /**
-   * Records the lowest fencing tokens that the calling peer still allows for its writes.
-   * @returns false if this call's own token is too old
+   * Records the floors of the calling peer.
+   * @returns false if this call's epoch is below its floor
    */
   receive([caller, key, epoch, floors]: Stamp): boolean {
     for (const [key, floor] of floors)

@@ -95,7 +95,7 @@ export interface Scenario {
   readonly timeScale: number;
   /** The probability that a client disconnects before its answer arrives. */
   readonly disconnects: number;
-  /** The probability that a server yields to its event loop where it may, as a busy server does. */
+  /** The probability that a call of `yieldToEventLoop` yields. A real server yields only when it is busy. */
   readonly yields: number;
   readonly restartMs: number;
   /** The mean interval between pauses of a server. 0 means never. */

@@ -1,4 +1,7 @@
-/** A server writes its address when it joins, and when it withdraws. Such a write can be applied, and still time out. */
+/**
+ * A server stores its address when it joins, and clears it when it withdraws. Either write can be applied, and still
+ * time out.
+ */
 import { expect, test, vi } from 'vitest';
 import { SERVER } from '../../src/storage/cassandra/wide-tables.ts';
 import { StoreUnavailableError } from '../../src/storage/store.ts';

@@ -50,7 +50,10 @@ export function laneOf(log: Counts, isOrdered: boolean): number | null {
 export const skipsLane = ({ lanes }: { readonly lanes: number }, lane: number | null): boolean =>
   lane !== null && (lanes & (1 << lane)) === 0;
 
-/** Checks that the lane and the timer of a checkpoint would lead a server to its tasks. @returns the fault, or null */
+/**
+ * Checks a log's index entries: `lane` must fit the log's state, and `timerAt` must be set if the log needs a timer.
+ * @returns the fault, or null
+ */
 export function entryFault(log: CheckpointRow): string | null {
   const { lane, timerAt } = log;
   const exact = [laneOf(log, false), laneOf(log, true)];

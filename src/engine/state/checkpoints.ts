@@ -107,7 +107,7 @@ export function trackSize(
 function trackTimes(draft: CheckpointDraft, before: TaskRow | null, after: TaskRow): void {
   if (draft.ready === 0) draft.readySince = null;
   else if (draft.readySince === null) draft.readySince = after.changedAt;
-  // When the oldest ready task changes, usually by a lease, `readySince` advances to the time that task became ready.
+  // When the task at the scan cursor is leased or updated, `readySince` advances to the time when it became ready.
   // Moves and expiries are ignored: they need no worker, so they would make a stuck log look healthy.
   else if (
     before?.id === draft.scanCursor &&

@@ -157,8 +157,8 @@ function mutationOf(kind: IndexWrite['kind'], cells: Cells, time: number): Mutat
       // a deletion marker later replaced the entry and expired, an empty row would remain.
       return { kind: 'put', table: ACTIVE, cells, time, ttlS: 0 };
     case 'unlisted':
-      // About one in `KNOBS.deletionsPerMarker` deletions writes a marker, chosen by a hash. The hash includes `time`,
-      // because otherwise most topics would never get a marker.
+      // A hash selects about one in `KNOBS.deletionsPerMarker` deletions to write a marker. It includes `time`, because
+      // a hash of the topic alone would always select the same few topics.
       if (bucketOf(`${time}${topic}`, KNOBS.deletionsPerMarker) > 0)
         return { kind: 'delete', table: ACTIVE, key: cells, time };
       return { kind: 'put', table: ACTIVE, cells: { ...cells, listedAt: MARKER }, time, ttlS: GRACE_S };

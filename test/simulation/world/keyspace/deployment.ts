@@ -60,7 +60,7 @@ export class KeyspaceDeployment implements Deployment {
   readonly #grace: GraceChecker;
   readonly #attempts = new UnseenAttempts();
   readonly #nemesis: Nemesis;
-  /** The smallest and the largest error that any server's clock has had. */
+  /** How far any server's clock has been behind (`least`, negative) and ahead (`most`). */
   readonly #clockErrors = { least: 0, most: 0 };
   /** The error of each server's clock, when the server last read it. */
   readonly #aheadMs = new Map<ServerProcess, number>();

@@ -11,7 +11,7 @@ import { FAILOVER_MS, type Running, type Servers } from '../servers.ts';
 import type { SimulatedCassandra } from './cassandra.ts';
 import type { LinkFault, Network } from './network.ts';
 
-/** The mean lengths of a fault. The longest outlasts each time-out of a server. */
+/** Each fault picks one of these durations, and scales it by 0.5 to 1.5. The longest exceeds a server's time-outs. */
 const LENGTHS_MS = [300, 3_000, 3_000, 10_000, 10_000, 45_000];
 /** A server must notice a cut link within this time. docs/cassandra.md says «about ten seconds». */
 const NOTICED_MS = 12_000;
