@@ -6,7 +6,7 @@ import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { CQL_TABLES } from '../src/storage/cassandra/cql/schema.ts';
 import { createTable, type TableDefinition } from '../src/storage/create-table.ts';
-import { INDEXES_AND_TRIGGERS, SQL_TABLES } from '../src/storage/sqlite/format.ts';
+import { INDEXES_AND_TRIGGERS, SQL_TABLES } from '../src/storage/sqlite/file-format.ts';
 
 const THREE_TABLES = `Three tables are the queue. The others support them.
   task        the task table: tasks by topic, priority and auto-increment id

@@ -5,15 +5,15 @@ import { type Environment, type ScannerOptions, systemEnvironment } from './api/
 import { Keyring } from './api/keys.ts';
 import { type QueueLogger, silentLogger } from './api/logger.ts';
 import type { Queue } from './api/queue.ts';
-import type { ClusterQueue } from './cluster/queue.ts';
+import type { ClusterQueue } from './cluster/cluster-queue.ts';
 import { MAX_PAYLOAD_BYTES, MAX_STORE_BYTES, SCANNER } from './core/bounds.ts';
 import { invalid, QueueError } from './core/errors.ts';
 import { checkFields } from './core/fields.ts';
 import { optionalInteger } from './core/numbers.ts';
 import type { TlsSource } from './core/tls.ts';
 import { apiKeys } from './engine/commands/api-keys.ts';
+import { EngineQueue } from './engine/engine-queue.ts';
 import { offlineEngine } from './engine/offline.ts';
-import { EngineQueue } from './engine/queue.ts';
 import { memoryLimitsOf } from './engine/state/memory-budget.ts';
 import { heapSize } from './heap-size.ts';
 import type { AuditableStore } from './storage/auditable-store.ts';
@@ -184,7 +184,7 @@ export async function openLocalQueue(options: OpenOptions): Promise<EngineQueue 
     }
     const [{ openKeyspace }, { ClusterQueue }, { HttpPeerTransport }] = await Promise.all([
       cassandraDriver(),
-      import('./cluster/queue.ts'),
+      import('./cluster/cluster-queue.ts'),
       import('./cluster/http-peer-transport.ts'),
     ]);
     const transport = new HttpPeerTransport(options.tls ?? {}, log);

@@ -5,7 +5,7 @@
  * Most methods and types derive from the table in `operations/`. This file declares the others.
  */
 import type { Snapshot } from '../storage/store.ts';
-import type { QueueMeasures } from './measures.ts';
+import type { QueueMetrics } from './queue-metrics.ts';
 import type {
   BusyTopic,
   EnqueueItem,
@@ -22,7 +22,7 @@ import type {
   TopicTask,
 } from './types.ts';
 
-export type { CallMeasures, Distribution, QueueMeasures } from './measures.ts';
+export type { CallMetrics, Distribution, QueueMetrics } from './queue-metrics.ts';
 export { BLOCKERS, TOPIC_SORTS } from './schemas/diagnostics.ts';
 export { HISTORY_SPANS } from './schemas/history.ts';
 export type { JsonValue, TaskPayload } from './schemas/schema.ts';
@@ -162,7 +162,7 @@ export interface Queue extends QueueMethods, TaskFlow {
   /** Lists the live servers of the store. */
   servers(): Promise<readonly ServerInfo[]>;
   /** Returns histograms of latencies and batch sizes since the queue started. */
-  measures(): QueueMeasures;
+  metrics(): QueueMetrics;
   /** The topics with the most tasks on this server, busiest first. The answer is up to a second old. */
   busiest(): Promise<readonly BusyTopic[]>;
   /** Tells whether the queue can serve calls, and if not, why. */

@@ -14,13 +14,13 @@ import { type AuditableStore, scanPages, scanRows } from '../storage/auditable-s
 import { assertNotCopying, readSeal } from '../storage/seal.ts';
 import { type Change, pagesOf } from '../storage/store.ts';
 import { DELAYED_TIER, type Rows } from '../storage/tables.ts';
-import { Audit, type AuditOptions } from './context.ts';
+import { Audit, type AuditOptions } from './audit-context.ts';
 import { checkCheckpointExists, checkDelayed, checkIndex, checkLog } from './logs.ts';
 import { checkMessages, deleteFreedIds } from './messages.ts';
 import { wrongSums } from './prefix-sums.ts';
 import type { AuditReport } from './report.ts';
 import { logPages } from './segments.ts';
-import { faultOf } from './tasks.ts';
+import { faultOf } from './task-columns.ts';
 
 export async function auditStore(store: AuditableStore, options: AuditOptions = {}): Promise<AuditReport> {
   const audit = new Audit(store, options);

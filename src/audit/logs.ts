@@ -9,11 +9,11 @@ import { changed, dueTime, isOpen, isSettled, isUntouched, taskBytes } from '../
 import { areMarksValid } from '../engine/state/trim-marks.ts';
 import { delayedAfter } from '../storage/store.ts';
 import { type CheckpointRow, DELAYED_TIER, isActive } from '../storage/tables.ts';
-import type { Audit } from './context.ts';
+import type { Audit } from './audit-context.ts';
 import { type Gap, GapFinder } from './gaps.ts';
 import type { Rule } from './rules.ts';
 import { pageRowsAt, type StoredLog, taskPages } from './segments.ts';
-import { checkLease, checkTasks, purgedAmong } from './tasks.ts';
+import { checkLease, checkTasks, purgedAmong } from './task-columns.ts';
 
 /** The counts and cursors of a log, recomputed from its task rows. */
 type Tally = {

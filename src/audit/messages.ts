@@ -20,7 +20,7 @@ import {
   type TaskRow,
   type TopicRow,
 } from '../storage/tables.ts';
-import type { Audit } from './context.ts';
+import type { Audit } from './audit-context.ts';
 
 /** The `message` rows under a task's uid and under its message id. `byId` may belong to another task. */
 interface Pointers {

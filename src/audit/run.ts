@@ -1,7 +1,7 @@
 import { type OpenOptions, openTables } from '../open.ts';
 import { readSeal, StoreSealedError } from '../storage/seal.ts';
 import { auditStore } from './audit.ts';
-import type { AuditOptions } from './context.ts';
+import type { AuditOptions } from './audit-context.ts';
 import type { AuditReport } from './report.ts';
 
 /**

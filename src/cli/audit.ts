@@ -6,7 +6,7 @@ import { columns, count, counted, safeText } from '../core/text.ts';
 import { StoreInUseError } from '../storage/store.ts';
 import type { StoreAddress } from './config/parsers.ts';
 import { readStoreSettings } from './config/read.ts';
-import type { Environment, Flags } from './config/settings.ts';
+import type { Environment, Flags } from './config/server-settings.ts';
 import { CommandError, EXIT, noStore, storeFailure } from './failure.ts';
 import { print, WARNINGS } from './output.ts';
 import { Progress } from './progress.ts';

@@ -14,7 +14,7 @@ import {
   stageRestore,
 } from '../open.ts';
 import { readStoreSettings } from './config/read.ts';
-import type { Environment, Flags } from './config/settings.ts';
+import type { Environment, Flags } from './config/server-settings.ts';
 import { remoteQueue } from './connect.ts';
 import { CommandError, type Purpose, storeFailure } from './failure.ts';
 import { note, print } from './output.ts';

@@ -7,7 +7,7 @@ import {
   SERVER_SETTINGS,
   SETTINGS,
   type SettingName,
-} from './config/settings.ts';
+} from './config/server-settings.ts';
 import { addEnqueueCommand } from './enqueue.ts';
 import { addIngestCommand } from './ingest/command.ts';
 import { addKeyCommands } from './key-commands.ts';

@@ -5,7 +5,7 @@ import { keyFromEnvironment } from '../client/key.ts';
 import { readStatus, type Status } from '../http/observability/status-page.ts';
 import { StoreInUseError } from '../storage/store.ts';
 import { readSettings, readStoreSettings } from './config/read.ts';
-import { CALL_SETTINGS, COMMAND_SETTINGS, type Environment, type Flags } from './config/settings.ts';
+import { CALL_SETTINGS, COMMAND_SETTINGS, type Environment, type Flags } from './config/server-settings.ts';
 import { readCallerTls } from './config/tls-files.ts';
 import { CommandError, noStore, storeFailure } from './failure.ts';
 import { note } from './output.ts';

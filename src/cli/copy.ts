@@ -8,7 +8,7 @@ import { openTables, readSeal, StoreSealedError } from '../open.ts';
 import { FencedError, StoreInUseError, StoreMissingError } from '../storage/store.ts';
 import type { StoreAddress } from './config/parsers.ts';
 import { ConfigError, readStoreSettings } from './config/read.ts';
-import type { Environment, Flags } from './config/settings.ts';
+import type { Environment, Flags } from './config/server-settings.ts';
 import { CommandError, storeFailure, usage } from './failure.ts';
 import { note, print, WARNINGS, word } from './output.ts';
 

@@ -11,7 +11,7 @@ import { definedFields } from '../core/fields.ts';
 import { within } from '../core/runtime.ts';
 import { safeText } from '../core/text.ts';
 import { durationMs, instant, integer, json, pair, parseJson, positive, topicName } from './arguments.ts';
-import type { Environment } from './config/settings.ts';
+import type { Environment } from './config/server-settings.ts';
 import type { Connection } from './connect.ts';
 import { CommandError, usage } from './failure.ts';
 import { note, print, word } from './output.ts';

@@ -7,7 +7,7 @@ import { QueueError } from '../core/errors.ts';
 import { definedFields } from '../core/fields.ts';
 import { duration, safeText } from '../core/text.ts';
 import { durationMs, positive, several, topicPrefix } from './arguments.ts';
-import type { Environment } from './config/settings.ts';
+import type { Environment } from './config/server-settings.ts';
 import { connectKeys, type KeyConnection } from './connect.ts';
 import { keysAreOff, usage } from './failure.ts';
 import { type ListOptions, note, type PageRequest, print, printList, shortTime } from './output.ts';

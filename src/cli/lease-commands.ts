@@ -5,12 +5,12 @@ import { QueueError } from '../core/errors.ts';
 import { definedFields } from '../core/fields.ts';
 import { safeText, time } from '../core/text.ts';
 import { durationMs, integer, json, positive, several, topicSelector } from './arguments.ts';
-import type { Environment } from './config/settings.ts';
+import type { Environment } from './config/server-settings.ts';
 import type { Connection } from './connect.ts';
 import { queueFailure } from './failure.ts';
 import { brief, facts, note, print, word } from './output.ts';
 import { examples, partlyRefused, type QueueOptions, withQueue, withWide } from './shared-flags.ts';
-import { chosenMessageId, shortId } from './task-id.ts';
+import { chosenMessageId, shortId } from './task-argument.ts';
 import { whyText } from './topic-commands.ts';
 
 const LEASE = 'Lease id, as ebbmark lease shows it.';

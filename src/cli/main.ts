@@ -3,7 +3,7 @@ import { ConnectionError } from '../client/errors.ts';
 import { QueueError } from '../core/errors.ts';
 import { createProgram } from './command-tree.ts';
 import { ConfigError } from './config/read.ts';
-import type { Environment } from './config/settings.ts';
+import type { Environment } from './config/server-settings.ts';
 import { CommandError, EXIT, exitOf, queueFailure, unreachable, usage } from './failure.ts';
 import { note } from './output.ts';
 

@@ -1,6 +1,6 @@
 import { migrateStore } from '../open.ts';
 import { readStoreSettings } from './config/read.ts';
-import type { Environment, Flags } from './config/settings.ts';
+import type { Environment, Flags } from './config/server-settings.ts';
 import { storeFailure } from './failure.ts';
 import { WARNINGS } from './output.ts';
 

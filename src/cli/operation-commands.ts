@@ -8,11 +8,11 @@ import { invoke, OPERATIONS } from '../api/operations/index.ts';
 import { takesOptions } from '../api/operations/operation.ts';
 import { CLIENT_OPERATIONS, type ClientOperation } from '../client/operations.ts';
 import { addApiFlags, kebabCase, plain } from './api-flags.ts';
-import type { Environment } from './config/settings.ts';
+import type { Environment } from './config/server-settings.ts';
 import { usage } from './failure.ts';
 import { print, word } from './output.ts';
 import { examples, partlyRefused, type QueueOptions, withQueue } from './shared-flags.ts';
-import { wholeId } from './task-id.ts';
+import { wholeId } from './task-argument.ts';
 
 /** The operations with hand-written commands, which print tables, accept short ids, or parse special notations. */
 const HAND_WRITTEN: ReadonlySet<string> = new Set<ClientOperation>([

@@ -6,13 +6,13 @@ import { safeText, time } from '../core/text.ts';
 import { durationText } from '../core/units.ts';
 import { addApiFlags } from './api-flags.ts';
 import { durationMs, integer, json, pair, positive, topicName } from './arguments.ts';
-import type { Environment } from './config/settings.ts';
+import type { Environment } from './config/server-settings.ts';
 import type { Connection } from './connect.ts';
 import { payloadOf } from './enqueue.ts';
 import { usage } from './failure.ts';
 import { brief, facts, type ListOptions, type PageRequest, print, printList, shortTime } from './output.ts';
 import { examples, type QueueOptions, withQueue, withWide } from './shared-flags.ts';
-import { shortId } from './task-id.ts';
+import { shortId } from './task-argument.ts';
 import { TOPIC } from './topic-commands.ts';
 
 const NAME = 'Name of the schedule.';

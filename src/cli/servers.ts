@@ -1,7 +1,7 @@
 /** `ebbmark servers`: lists the servers of a store. */
 import type { Command } from 'commander';
 import { safeText } from '../core/text.ts';
-import { COMMAND_SETTINGS, type Environment, type Flags } from './config/settings.ts';
+import { COMMAND_SETTINGS, type Environment, type Flags } from './config/server-settings.ts';
 import { remoteQueue } from './connect.ts';
 import { type OutputOptions, print, shortTime, table } from './output.ts';
 import { examples, flagsOf, withSettings } from './shared-flags.ts';

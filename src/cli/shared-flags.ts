@@ -1,7 +1,13 @@
 /** Helpers that define commands: shared flags, help, and the connection to a queue. */
 import { type Command, Option } from 'commander';
 import type { Setting } from './config/parsers.ts';
-import { COMMAND_SETTINGS, type Environment, type Flags, SETTINGS, type SettingName } from './config/settings.ts';
+import {
+  COMMAND_SETTINGS,
+  type Environment,
+  type Flags,
+  SETTINGS,
+  type SettingName,
+} from './config/server-settings.ts';
 import { type Connection, connect } from './connect.ts';
 import { EXIT, exitOf } from './failure.ts';
 import type { OutputOptions } from './output.ts';

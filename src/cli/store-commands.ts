@@ -12,7 +12,7 @@ import {
   type Environment,
   type Flags,
   STORE_SETTINGS,
-} from './config/settings.ts';
+} from './config/server-settings.ts';
 import type { CopyFlags } from './copy.ts';
 import { examples, flagsOf, withSettings } from './shared-flags.ts';
 

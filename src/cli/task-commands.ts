@@ -4,12 +4,12 @@ import { TASK_STATES, type TaskInfo, type TaskState } from '../api/queue.ts';
 import { duration, safeText, time } from '../core/text.ts';
 import { addApiFlags } from './api-flags.ts';
 import { durationMs, integer, positive, topicName } from './arguments.ts';
-import type { Environment } from './config/settings.ts';
+import type { Environment } from './config/server-settings.ts';
 import type { Connection } from './connect.ts';
 import { usage } from './failure.ts';
 import { brief, facts, type ListOptions, type PageRequest, print, printList, shortTime, table } from './output.ts';
 import { examples, type QueueOptions, withQueue, withWide } from './shared-flags.ts';
-import { chosenMessageId, shortId, wholeId } from './task-id.ts';
+import { chosenMessageId, shortId, wholeId } from './task-argument.ts';
 import { TOPIC } from './topic-commands.ts';
 
 /** The maximum number of payload characters in a table, unless `--wide` is given. */

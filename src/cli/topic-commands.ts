@@ -9,11 +9,11 @@ import { duration, safeText, time } from '../core/text.ts';
 import { statusText } from '../http/observability/status-page.ts';
 import { addApiFlags } from './api-flags.ts';
 import { positive, prefixFilter, several, topicName, topicSelector } from './arguments.ts';
-import type { Environment } from './config/settings.ts';
+import type { Environment } from './config/server-settings.ts';
 import type { Connection } from './connect.ts';
 import { facts, type ListOptions, type PageRequest, print, printList, shortTime, table, word } from './output.ts';
 import { examples, partlyRefused, type QueueOptions, withQueue, withWide } from './shared-flags.ts';
-import { shortId, wholeId } from './task-id.ts';
+import { shortId, wholeId } from './task-argument.ts';
 import { parseChanges, settingsHelp, settingsText, withUnit } from './topic-settings.ts';
 
 /** The help of a `<topic>` argument. */

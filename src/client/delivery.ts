@@ -22,7 +22,7 @@ import type { Duration } from '../core/units.ts';
 import { type SettleName, settling, tracer } from '../telemetry/spans.ts';
 import { LONGEST_TIMER_MS, untilAborted } from './abort.ts';
 import { AttemptEndedError } from './attempt-errors.ts';
-import type { ErrorContext } from './context.ts';
+import type { ErrorContext } from './client-context.ts';
 import { handled, isLeaseLost, isRefusal, refusalOf } from './errors.ts';
 import { ActiveLease, type LeaseExtender, type LeaseListener } from './lease-extender.ts';
 import { nackOf } from './nack.ts';

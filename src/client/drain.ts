@@ -12,7 +12,7 @@ import { checkFields } from '../core/fields.ts';
 import { optionalInteger } from '../core/numbers.ts';
 import type { Duration } from '../core/units.ts';
 import { LONGEST_TIMER_MS, untilAborted } from './abort.ts';
-import type { ClientContext } from './context.ts';
+import type { ClientContext } from './client-context.ts';
 import { ABORT_GRACE_MS } from './delivery.ts';
 import { DrainTimeoutError } from './errors.ts';
 import { type HandlerScope, runningHandler } from './handler-scope.ts';

@@ -6,7 +6,7 @@ export type { Duration, Rate } from '../core/units.ts';
 export { AttemptEndedError, HandlerHungError } from './attempt-errors.ts';
 export type { Backend } from './backend.ts';
 export { Client, type ClientOptions } from './client.ts';
-export type { ErrorContext } from './context.ts';
+export type { ErrorContext } from './client-context.ts';
 export type { DrainOptions } from './drain.ts';
 export {
   ClientClosedError,

@@ -1,5 +1,5 @@
 import { setMaxListeners } from 'node:events';
-import type { ClientContext } from './context.ts';
+import type { ClientContext } from './client-context.ts';
 import { Drain, type DrainOptions, type DrainPart } from './drain.ts';
 import { ClientClosedError, ClientDrainingError } from './errors.ts';
 import { runningHandler } from './handler-scope.ts';

@@ -14,7 +14,7 @@ import type { EnqueueResult, Producer } from '../api/queue.ts';
 import { BATCH_ENTRIES, RECEIPT_MS } from '../core/bounds.ts';
 import { isInstance, QueueError } from '../core/errors.ts';
 import { callIn } from '../telemetry/spans.ts';
-import type { ClientContext } from './context.ts';
+import type { ClientContext } from './client-context.ts';
 import { isTransient } from './errors.ts';
 import { Fifo } from './fifo.ts';
 

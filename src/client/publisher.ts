@@ -8,7 +8,7 @@ import type { Duration } from '../core/units.ts';
 import { toWire } from '../core/wire.ts';
 import { awaiting, sending, tracer } from '../telemetry/spans.ts';
 import { LONGEST_TIMER_MS } from './abort.ts';
-import type { ClientContext } from './context.ts';
+import type { ClientContext } from './client-context.ts';
 import { ClientClosedError, handled, ResultTimeoutError, TaskFailedError } from './errors.ts';
 import { noteCall, noteResultWait } from './handler-scope.ts';
 import { Drainable, type Parent } from './lifecycle.ts';

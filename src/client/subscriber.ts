@@ -2,7 +2,7 @@ import { invalid } from '../core/errors.ts';
 import { received, tracer } from '../telemetry/spans.ts';
 import { untilAborted } from './abort.ts';
 import { AttemptEndedError } from './attempt-errors.ts';
-import type { ClientContext, ErrorContext } from './context.ts';
+import type { ClientContext, ErrorContext } from './client-context.ts';
 import { Delivery, type DeliveryHost } from './delivery.ts';
 import { handled, isRefusal, isTransient, UnrecoverableError } from './errors.ts';
 import { Fetcher, type Taker } from './fetcher.ts';

@@ -1,5 +1,5 @@
 import { textOfError } from '../core/errors.ts';
-import type { ErrorContext } from './context.ts';
+import type { ErrorContext } from './client-context.ts';
 import { nackOf } from './nack.ts';
 
 const WINDOW_MS = 60_000;

@@ -10,7 +10,7 @@ import { type QueueLogger, throttledWarnings } from '../api/logger.ts';
 import type { Readiness } from '../api/queue.ts';
 import { QueueError } from '../core/errors.ts';
 import type { ClusterCalls, EngineOptions } from '../engine/engine.ts';
-import { EngineQueue } from '../engine/queue.ts';
+import { EngineQueue } from '../engine/engine-queue.ts';
 import { reasonOf } from '../engine/store-errors.ts';
 import type { Keyspace } from '../storage/cassandra/keyspace.ts';
 import { joinKeyspace } from '../storage/cassandra/open-store.ts';

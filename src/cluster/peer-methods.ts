@@ -6,7 +6,7 @@
 import type { KeyStore } from '../api/keys.ts';
 import { OPERATIONS, QUEUE_OPERATIONS, type QueueOperation } from '../api/operations/index.ts';
 import { type Operation, takesSignal } from '../api/operations/operation.ts';
-import type { EngineQueue } from '../engine/queue.ts';
+import type { EngineQueue } from '../engine/engine-queue.ts';
 
 /** The properties of an operation (see `OPERATIONS`) that routing needs. */
 interface Traits {

@@ -4,9 +4,9 @@
  */
 
 import { pause, whenOver, within } from '../api/environment.ts';
-import { measured } from '../api/measures.ts';
 import { invoke, SHARDS } from '../api/operations/index.ts';
 import type { ForwardingKey, LeasedTask, LeaseRequest } from '../api/queue.ts';
+import { measured } from '../api/queue-metrics.ts';
 import { allFinished } from '../core/all-finished.ts';
 import { BULK_MS, WAIT_MS } from '../core/bounds.ts';
 import { QueueError, UNWANTED } from '../core/errors.ts';
@@ -276,7 +276,7 @@ export class Router {
     if (members.links.isCut(peer.name)) throw new PeerUnreachableError(`${peer.address} is cut off`, false);
     const term = members.termOf(peer.name);
     return measured(
-      queue.measures().peerCall(label),
+      queue.metrics().peerCall(label),
       this.#self.env.monotonic,
       () => this.#self.peers.call({ ...peer, term }, method, args, timeoutMs, signal, this.#key),
       // Healthy servers cancel long polls all the time. Counting those as errors would raise a false alert.

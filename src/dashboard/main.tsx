@@ -15,7 +15,7 @@ import { type ComponentType, render } from 'preact';
 import { useContext, useErrorBoundary, useLayoutEffect, useState } from 'preact/hooks';
 import type { Readiness } from '../api/queue.ts';
 import { isRefused, path, storedKey, storeKey } from './api.ts';
-import { timeOfDay } from './format.ts';
+import { timeOfDay } from './formatters.ts';
 import { useLive, useStale } from './live.ts';
 import { DeadLetters } from './pages/dead-letters.tsx';
 import { Keys } from './pages/keys.tsx';

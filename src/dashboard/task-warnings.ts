@@ -2,7 +2,7 @@
 import type { TaskInfo, TopicInfo } from '../api/queue.ts';
 import { isPrefix } from '../core/names.ts';
 import { call, path } from './api.ts';
-import { count, counted, taskName } from './format.ts';
+import { count, counted, taskName } from './formatters.ts';
 import type { ShownTask } from './task-changes.ts';
 
 /** The maximum number of topics that `checkAction` reads. Each costs one API call. */

@@ -1,5 +1,5 @@
 /** The counters of events since the server started, for its status and its metrics. */
-import type { Measures } from '../api/measures.ts';
+import type { MetricsRecorder } from '../api/queue-metrics.ts';
 import { DEAD_TIER } from '../core/bounds.ts';
 import type { TaskRow } from '../storage/tables.ts';
 import { isFailure } from './state/task-row.ts';
@@ -30,7 +30,7 @@ export class Counters {
 
 export interface Statistics {
   readonly counters: Counters;
-  readonly measures: Measures;
+  readonly metrics: MetricsRecorder;
 }
 
 /**
@@ -39,16 +39,16 @@ export interface Statistics {
  * @param by 1 to count the change, -1 to undo it in a rollback
  */
 export function countTransition(statistics: Statistics, before: TaskRow | null, after: TaskRow, by: 1 | -1): void {
-  const { counters, measures } = statistics;
+  const { counters, metrics } = statistics;
   if (before === null) {
     if (after.tier === DEAD_TIER) counters.deadLettered += by;
   } else if (before.status === 'ready' && after.status === 'leased') {
     counters.delivered += by;
-    measures.wait.observe(Math.max(0, after.changedAt - before.changedAt) / 1000, by);
+    metrics.wait.observe(Math.max(0, after.changedAt - before.changedAt) / 1000, by);
     if (after.attempt > 1) counters.redelivered += by;
   } else if (after.status === 'done') {
     counters.succeeded += by;
-    measures.ageAtSuccess.observe(Math.max(0, after.changedAt - after.enqueuedAt) / 1000, by);
+    metrics.ageAtSuccess.observe(Math.max(0, after.changedAt - after.enqueuedAt) / 1000, by);
   } else if (after.status === 'expired') counters.expired += by;
   else if (isFailure(before, after)) counters.failed += by;
 }

@@ -13,9 +13,9 @@ import { DELAYED_TIER, type DelayedRow, type Task, type TaskRow, type TopicRow }
 import { countTransition, type Statistics } from './counters.ts';
 import type { Activity } from './history/activity.ts';
 import type { LoadedOpenTasks } from './loading/loader.ts';
-import type { ParkingContext } from './parking/context.ts';
 import type { Feeder } from './parking/feeder.ts';
 import type { IndexEntries } from './parking/index-entries.ts';
+import type { ParkingContext } from './parking/parking-context.ts';
 import type { Shards } from './parking/shards.ts';
 import type { TimerReader } from './parking/timer-reader.ts';
 import type { LeaseIndex } from './scheduling/lease-index.ts';

@@ -14,8 +14,8 @@
  */
 
 import type { Environment, ScannerOptions } from '../api/environment.ts';
-import { Measures } from '../api/measures.ts';
 import type { Queue } from '../api/queue.ts';
+import { MetricsRecorder } from '../api/queue-metrics.ts';
 import type { CheckedLease } from '../api/validate.ts';
 import { MAX_PAYLOAD_BYTES } from '../core/bounds.ts';
 import { QueueError } from '../core/errors.ts';
@@ -173,7 +173,7 @@ export class Engine {
   readonly timerReader: TimerReader;
   readonly feeder: Feeder;
   readonly counters = new Counters();
-  readonly measures = new Measures();
+  readonly metrics = new MetricsRecorder();
   readonly activity = new Activity();
   readonly maxPayloadBytes: number;
   /** The timer for the next firing of each schedule. */
@@ -203,7 +203,7 @@ export class Engine {
       topicBytes = Number.POSITIVE_INFINITY,
     } = env;
     this.maxPayloadBytes = env.maxPayloadBytes ?? MAX_PAYLOAD_BYTES.default;
-    const timed = timedStore(store, this.measures, env.monotonic);
+    const timed = timedStore(store, this.metrics, env.monotonic);
     this.store = timed;
     this.env = env;
     this.steps = new StepScheduler(env, store.shards > 1);

@@ -1,10 +1,10 @@
 /** A timed store wraps a store, and records the duration of each call for the metrics. */
-import { type Measures, measured } from '../api/measures.ts';
+import { type MetricsRecorder, measured } from '../api/queue-metrics.ts';
 import type { Store } from '../storage/store.ts';
 
 /** @param clock returns monotonic milliseconds */
-export function timedStore(store: Store, measures: Measures, clock: () => number): Store {
-  const call = <T>(name: string, make: () => Promise<T>): Promise<T> => measured(measures.storeCall(name), clock, make);
+export function timedStore(store: Store, metrics: MetricsRecorder, clock: () => number): Store {
+  const call = <T>(name: string, make: () => Promise<T>): Promise<T> => measured(metrics.storeCall(name), clock, make);
   const { description, shards, segmentSize, trimRows, largeBytes, file, writeAhead, checkpoints } = store;
   return {
     ...{ description, shards, segmentSize, trimRows, largeBytes, file, writeAhead, checkpoints },
@@ -27,7 +27,7 @@ export function timedStore(store: Store, measures: Measures, clock: () => number
     commit: (changes, trimmed, onRefused) => {
       // An empty commit is only an ordering barrier, so it is not measured.
       if (changes.length === 0 && trimmed.length === 0) return store.commit(changes, trimmed, onRefused);
-      measures.batch('commit').observe(changes.length);
+      metrics.batch('commit').observe(changes.length);
       return call('commit', () => store.commit(changes, trimmed, onRefused));
     },
   };

@@ -38,7 +38,7 @@ import { SlowReaders } from './overload/slow-readers.ts';
 import { readsJson } from './parsing/body.ts';
 import { BoundedRequest } from './parsing/bounded-request.ts';
 import { parseQuery } from './parsing/query.ts';
-import { MAX_PARAM_LENGTH, routableUrl } from './parsing/url.ts';
+import { MAX_PARAM_LENGTH, routableUrl } from './parsing/request-url.ts';
 import { validatorCompiler } from './parsing/validation.ts';
 import { backupRoute } from './routes/backup.ts';
 import { clusterRoute } from './routes/cluster.ts';

@@ -9,7 +9,7 @@ import { QueueError } from '../core/errors.ts';
 import { PEER_PATH } from '../core/wire.ts';
 import { httpsOptions, type ServerTls } from './auth/tls-handshakes.ts';
 import { problemHeaders, problemOf } from './errors/problem.ts';
-import { routableUrl } from './parsing/url.ts';
+import { routableUrl } from './parsing/request-url.ts';
 
 /** No budget exists yet, so these two limits bound the listener (Q10). */
 const MAX_CONNECTIONS = 1_000;

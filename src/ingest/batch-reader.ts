@@ -1,7 +1,7 @@
 import { UnrecoverableError } from '../client/errors.ts';
 import { invalid } from '../core/errors.ts';
 import { whenOver } from '../core/runtime.ts';
-import type { Settings } from './context.ts';
+import type { Settings } from './pipeline-context.ts';
 import type { BadStep, Chunk, Input, Reader, Step } from './ports.ts';
 
 /** Records that are committed together. */

@@ -1,7 +1,7 @@
 import { halvesOf } from '../core/halves.ts';
 import type { ActiveInput } from './active-input.ts';
-import { type Context, pauseMs, sleep } from './context.ts';
 import { freshRecord } from './copies.ts';
+import { type Context, pauseMs, sleep } from './pipeline-context.ts';
 import { type BadStep, type InputState, type Move, type Owner, type Standing, type Step, WriteError } from './ports.ts';
 import { committing } from './tracing.ts';
 import { versionAdvice } from './versions.ts';

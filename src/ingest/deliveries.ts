@@ -1,6 +1,6 @@
 import type { InputOutcome, Requester } from './active-input.ts';
-import type { Settings } from './context.ts';
-import { sizeOf } from './messages/json.ts';
+import { sizeOf } from './messages/decode-payload.ts';
+import type { Settings } from './pipeline-context.ts';
 import type { Message } from './ports.ts';
 
 /**

@@ -3,7 +3,7 @@
  * crowd out all other inputs. It gives the others back to the queue, which delivers them again later.
  */
 import type { ActiveInput } from './active-input.ts';
-import type { Settings } from './context.ts';
+import type { Settings } from './pipeline-context.ts';
 
 /** The maximum number of held messages with failing inputs. */
 const MAX_MESSAGES = 100;

@@ -1,9 +1,8 @@
 export { UnrecoverableError } from '../client/errors.ts';
-export type { BadRecords } from './context.ts';
 export { type CsvOptions, csv } from './formats/csv.ts';
-export type { Format } from './formats/format.ts';
 export { type JsonOptions, json } from './formats/json.ts';
 export { type LinesOptions, lines, type NdjsonOptions, ndjson } from './formats/lines.ts';
+export type { Format } from './formats/record-format.ts';
 export { inline } from './messages/inline.ts';
 export { rawUri } from './messages/raw-uri.ts';
 export { s3Notification } from './messages/s3-notification.ts';
@@ -17,6 +16,7 @@ export {
   type RedriveOptions,
   type RunOptions,
 } from './pipeline.ts';
+export type { BadRecords } from './pipeline-context.ts';
 export {
   type BadStep,
   type Chunk,

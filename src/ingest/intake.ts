@@ -1,7 +1,7 @@
 import { textOfError } from '../core/errors.ts';
 import { within } from '../core/runtime.ts';
-import { pauseMs, type Settings, sleep } from './context.ts';
 import { Deliveries, type Delivery } from './deliveries.ts';
+import { pauseMs, type Settings, sleep } from './pipeline-context.ts';
 import { type Contents, type Input, SkippedError } from './ports.ts';
 import type { InputRequest, Worker } from './worker.ts';
 

@@ -5,12 +5,18 @@ import { checkFields } from '../core/fields.ts';
 import { integer } from '../core/numbers.ts';
 import { throttledWarnings } from '../core/throttled-warnings.ts';
 import type { QueueLogger } from '../open.ts';
-import { type BadRecords, type Context, type IngestEnvironment, type Limits, systemEnvironment } from './context.ts';
 import { textLogger } from './log-lines.ts';
 import { inline } from './messages/inline.ts';
 import { rawUri } from './messages/raw-uri.ts';
 import { s3Notification } from './messages/s3-notification.ts';
 import { PipelineMetrics } from './metrics.ts';
+import {
+  type BadRecords,
+  type Context,
+  type IngestEnvironment,
+  type Limits,
+  systemEnvironment,
+} from './pipeline-context.ts';
 import type { Input, Preprocessor, QueuePort, Reader, SinkPort } from './ports.ts';
 import { payloads } from './readers/payloads.ts';
 

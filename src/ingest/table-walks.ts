@@ -1,6 +1,7 @@
 /** Loops over many inputs: the pages of a listing, the unfinished inputs, and the pruning of finished ones. */
-import { type Context, type Settings, sleep } from './context.ts';
-import { sizeOf } from './messages/json.ts';
+
+import { sizeOf } from './messages/decode-payload.ts';
+import { type Context, type Settings, sleep } from './pipeline-context.ts';
 import type { Listed } from './ports.ts';
 import { bounded } from './time-outs.ts';
 

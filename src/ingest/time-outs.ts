@@ -6,7 +6,7 @@
 import { setMaxListeners } from 'node:events';
 import { abortedBy } from '../client/abort.ts';
 import { whenOver } from '../core/runtime.ts';
-import type { Context, IngestEnvironment } from './context.ts';
+import type { Context, IngestEnvironment } from './pipeline-context.ts';
 import type { QueuePort, SinkPort } from './ports.ts';
 
 /** How long `QueuePort.receive` may wait for messages. */

@@ -7,7 +7,7 @@
  */
 import { UnrecoverableError } from '../client/errors.ts';
 import type { ActiveInput } from './active-input.ts';
-import type { Settings } from './context.ts';
+import type { Settings } from './pipeline-context.ts';
 import type { WriteError } from './ports.ts';
 import { codeOf, storedError } from './rejects.ts';
 

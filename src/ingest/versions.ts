@@ -1,5 +1,5 @@
 import type { ActiveInput } from './active-input.ts';
-import type { Settings } from './context.ts';
+import type { Settings } from './pipeline-context.ts';
 import type { InputInfo, SinkPort } from './ports.ts';
 
 /**

@@ -3,8 +3,8 @@ import { UnrecoverableError } from '../client/errors.ts';
 import { type ActiveInput, closeReader, type InputOutcome, positionOf, type Requester } from './active-input.ts';
 import { BatchReader, isBad, type ReadBatch } from './batch-reader.ts';
 import { type Committed, Committer } from './committer.ts';
-import { type Context, ownerOf, pauseMs, type Settings, sleep } from './context.ts';
 import { FailingInputs } from './failing-inputs.ts';
+import { type Context, ownerOf, pauseMs, type Settings, sleep } from './pipeline-context.ts';
 import {
   type Input,
   type InputState,

@@ -14,7 +14,7 @@ import type {
 import { invalid } from '../core/errors.ts';
 import { checkFields } from '../core/fields.ts';
 import { integer, optionalInteger } from '../core/numbers.ts';
-import { EngineQueue } from '../engine/queue.ts';
+import { EngineQueue } from '../engine/engine-queue.ts';
 import { MemoryStore, MemoryTables } from '../storage/memory.ts';
 import { Drain, type DrainHandler, type DrainOptions, type DrainReport } from './drain.ts';
 import { allTopics, unsettledOf } from './listing.ts';
@@ -158,7 +158,7 @@ export class TestQueue extends QueueBase implements Queue {
   /** Rejects with `unsupported`: this queue has no file. */
   backup: Queue['backup'] = () => this.#queue.backup();
   status: Queue['status'] = () => this.#queue.status();
-  measures: Queue['measures'] = () => this.#queue.measures();
+  metrics: Queue['metrics'] = () => this.#queue.metrics();
   servers: Queue['servers'] = () => this.#queue.servers();
   busiest: Queue['busiest'] = () => this.#queue.busiest();
   readiness: Queue['readiness'] = () => this.#queue.readiness();

@@ -4,7 +4,7 @@ import { expect, test } from 'vitest';
 import { systemEnvironment } from '../../src/api/environment.ts';
 import { silentLogger } from '../../src/api/logger.ts';
 import { auditStore } from '../../src/audit/audit.ts';
-import { EngineQueue } from '../../src/engine/queue.ts';
+import { EngineQueue } from '../../src/engine/engine-queue.ts';
 import { opened } from '../storage/sqlite/support.ts';
 import { tempFile } from '../support/temp.ts';
 

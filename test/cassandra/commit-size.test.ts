@@ -2,7 +2,7 @@
 import { expect, onTestFinished, test } from 'vitest';
 import { systemEnvironment } from '../../src/api/environment.ts';
 import { silentLogger } from '../../src/api/logger.ts';
-import { EngineQueue } from '../../src/engine/queue.ts';
+import { EngineQueue } from '../../src/engine/engine-queue.ts';
 import { memoryKeyspace } from './memory-keyspace.ts';
 
 /** JSON escapes each quote, and the record escapes it again. */

@@ -4,7 +4,7 @@ import { systemEnvironment } from '../../src/api/environment.ts';
 import { silentLogger } from '../../src/api/logger.ts';
 import type { Queue } from '../../src/api/queue.ts';
 import { auditStore } from '../../src/audit/audit.ts';
-import { EngineQueue } from '../../src/engine/queue.ts';
+import { EngineQueue } from '../../src/engine/engine-queue.ts';
 import { systemRuntime } from '../../src/storage/cassandra/cql/system-runtime.ts';
 import { startKeyspace } from '../../src/storage/cassandra/keyspace.ts';
 import { takeKeyspace } from '../../src/storage/cassandra/open-store.ts';

@@ -6,7 +6,7 @@ import { promisify } from 'node:util';
 import { describe, expect, it } from 'vitest';
 import { systemEnvironment } from '../../src/api/environment.ts';
 import { createProgram } from '../../src/cli/command-tree.ts';
-import { SERVER_SETTINGS, SETTINGS } from '../../src/cli/config/settings.ts';
+import { SERVER_SETTINGS, SETTINGS } from '../../src/cli/config/server-settings.ts';
 import { openQueue } from '../../src/index.ts';
 import { serverForFile } from '../http/support/server.ts';
 import { tempDirForFile } from '../support/temp.ts';

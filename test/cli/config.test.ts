@@ -9,7 +9,7 @@ import {
   readStoreSettings,
   unknownSettings,
 } from '../../src/cli/config/read.ts';
-import { type Environment, SETTINGS, settingsTable } from '../../src/cli/config/settings.ts';
+import { type Environment, SETTINGS, settingsTable } from '../../src/cli/config/server-settings.ts';
 import { tempDir } from '../support/temp.ts';
 
 const faultsOf = (flags: object, env: Environment): readonly string[] => {

@@ -11,7 +11,7 @@ import { gzipSync } from 'node:zlib';
 import Database from 'better-sqlite3';
 import { expect, onTestFinished, test, vi } from 'vitest';
 import { rowMaker } from '../../src/cli/ingest/rows.ts';
-import { readIngestSettings } from '../../src/cli/ingest/settings.ts';
+import { readIngestSettings } from '../../src/cli/ingest/settings-file.ts';
 import { openTable } from '../../src/cli/ingest/target-table.ts';
 import { blocksOf, readPage } from '../docs/support/markdown.ts';
 import { serverForTest } from '../http/support/server.ts';

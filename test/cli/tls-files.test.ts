@@ -3,7 +3,7 @@ import { createPrivateKey } from 'node:crypto';
 import { chmod } from 'node:fs/promises';
 import { expect, it } from 'vitest';
 import { ConfigError, readSettings } from '../../src/cli/config/read.ts';
-import { type Environment, type Flags, SERVER_SETTINGS } from '../../src/cli/config/settings.ts';
+import { type Environment, type Flags, SERVER_SETTINGS } from '../../src/cli/config/server-settings.ts';
 import { readCallerTls, readServerTls } from '../../src/cli/config/tls-files.ts';
 import { makeAuthority, writeFiles } from '../support/authority.ts';
 

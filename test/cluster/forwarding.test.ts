@@ -145,7 +145,7 @@ test('a long poll that its caller cancels is no peer error, but a broken connect
   const topic = await topicAt(servers[1]!, 't/');
   await queue.enqueue(topic, { payload: 1 });
   const leaseIds = (await queue.lease({ topics: [topic] })).map(({ leaseId }) => leaseId);
-  const errors = () => queue.measures().peerCalls.get('watchLeases')?.failed;
+  const errors = () => queue.metrics().peerCalls.get('watchLeases')?.failed;
   const caller = new AbortController();
   const watching = queue.watchLeases({ leaseIds, waitMs: 20_000, signal: caller.signal }).catch(() => {});
   await expect.poll(errors, SOON).toBe(0);

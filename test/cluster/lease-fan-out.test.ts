@@ -7,7 +7,7 @@ import { LeaseFanOut, type Source } from '../../src/cluster/lease-fan-out.ts';
 import { PEER_TIMEOUT_MS } from '../../src/cluster/peer-client.ts';
 import { ANSWER_BYTES } from '../../src/core/bounds.ts';
 import { KNOBS } from '../../src/core/knobs.ts';
-import type { EngineQueue } from '../../src/engine/queue.ts';
+import type { EngineQueue } from '../../src/engine/engine-queue.ts';
 import { tasksOf, testQueue } from '../support/queue.ts';
 
 /** @param arrival delays the answers of the peer */

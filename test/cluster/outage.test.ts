@@ -1,8 +1,8 @@
 /** One server whose database in memory stops answering, on a clock that the test moves. */
 import { expect, onTestFinished, test } from 'vitest';
 import { silentLogger } from '../../src/api/logger.ts';
+import { ClusterQueue } from '../../src/cluster/cluster-queue.ts';
 import { HttpPeerTransport } from '../../src/cluster/http-peer-transport.ts';
-import { ClusterQueue } from '../../src/cluster/queue.ts';
 import { refused } from '../../src/core/errors.ts';
 import type { WideColumnDatabase } from '../../src/storage/cassandra/wide-column.ts';
 import { StoreUnavailableError } from '../../src/storage/store.ts';

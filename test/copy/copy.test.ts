@@ -14,7 +14,7 @@ import { Seal } from '../../src/copy/seal-writer.ts';
 import { COPIED } from '../../src/copy/source-rows.ts';
 import { KNOBS } from '../../src/core/knobs.ts';
 import { shardOf } from '../../src/core/message-keys.ts';
-import { EngineQueue } from '../../src/engine/queue.ts';
+import { EngineQueue } from '../../src/engine/engine-queue.ts';
 import { openQueue } from '../../src/index.ts';
 import { backupStore, openKeys } from '../../src/open.ts';
 import type { AuditableStore } from '../../src/storage/auditable-store.ts';

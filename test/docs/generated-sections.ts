@@ -4,7 +4,7 @@
  */
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { COMMAND_SETTINGS, SERVER_SETTINGS, settingsTable } from '../../src/cli/config/settings.ts';
+import { COMMAND_SETTINGS, SERVER_SETTINGS, settingsTable } from '../../src/cli/config/server-settings.ts';
 import { ERROR_CODES, type ErrorCode } from '../../src/core/errors.ts';
 import { describeSetting, SETTINGS } from '../../src/core/settings.ts';
 import { RETRY_AFTER_S, STATUS_OF } from '../../src/http/errors/status-codes.ts';

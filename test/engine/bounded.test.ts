@@ -5,7 +5,7 @@ import { silentLogger } from '../../src/api/logger.ts';
 import type { LeasedTask, TaskInput } from '../../src/api/queue.ts';
 import { QueueError } from '../../src/core/errors.ts';
 import { FairSemaphore } from '../../src/core/fair-semaphore.ts';
-import { EngineQueue } from '../../src/engine/queue.ts';
+import { EngineQueue } from '../../src/engine/engine-queue.ts';
 import { StepScheduler } from '../../src/engine/scheduling/step-scheduler.ts';
 import { TimerQueue } from '../../src/engine/scheduling/timer-queue.ts';
 import { Expiries } from '../../src/engine/state/expiries.ts';

@@ -1,7 +1,7 @@
 /** Parsed JSON can be 20 times larger than its text. So the engine bounds what it parses at once (Q10). */
 import { expect, test } from 'vitest';
 import { ANSWER_BYTES } from '../../src/core/bounds.ts';
-import type { EngineQueue } from '../../src/engine/queue.ts';
+import type { EngineQueue } from '../../src/engine/engine-queue.ts';
 import { started } from './support/server.ts';
 
 /** The heap that V8 takes for an empty object in an array. */

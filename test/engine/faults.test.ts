@@ -310,7 +310,7 @@ test('after a restart, an interval counts from the last lease, also after a roll
   await queue.taskByMessageId('a', 'm');
   // The second ack has a cache miss for its message row, so the engine rolls back the first ack once.
   await queue.settle({ ack: [{ leaseId: first!.leaseId }, { leaseId: other!.leaseId }] });
-  expect(queue.measures().ageAtSuccess.count).toBe(2);
+  expect(queue.metrics().ageAtSuccess.count).toBe(2);
   expect(await (await server.start()).lease()).toEqual([]);
 });
 

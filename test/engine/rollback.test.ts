@@ -90,7 +90,7 @@ class AbortingEngine extends Engine {
       sums: state.prefixes.sums,
       leases: [...this.leases.all()].sort((a, b) => a.topic.localeCompare(b.topic) || a.tier - b.tier || a.id - b.id),
       totals: [this.leases.countOf(KEY.id), state.residents.bytes, state.residents.usedCount],
-      counters: { ...this.counters, waits: this.measures.wait.count, successes: this.measures.ageAtSuccess.count },
+      counters: { ...this.counters, waits: this.metrics.wait.count, successes: this.metrics.ageAtSuccess.count },
     });
     const [before, events] = [dump(), this.events.length];
     const expectUnchanged = (): void => {

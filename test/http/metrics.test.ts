@@ -1,6 +1,6 @@
 /** /metrics follows the Prometheus conventions, counts correctly, and names no topic. */
 import { describe, expect, onTestFinished, test } from 'vitest';
-import { Distribution } from '../../src/api/measures.ts';
+import { Distribution } from '../../src/api/queue-metrics.ts';
 import { metricsOf } from '../../src/http/observability/metrics.ts';
 import { Budgets } from '../../src/http/overload/budgets.ts';
 import { limitsFrom } from '../../src/http/overload/sizing.ts';
@@ -137,8 +137,8 @@ describe('the queue', () => {
     await queue.enqueue('t', { payload: 1 });
     expect(await waiting).toHaveLength(1);
     await queue.lease();
-    expect(queue.measures().lease).toMatchObject({ count: 1 });
-    expect(queue.measures().lease.sum).toBeLessThan(1);
+    expect(queue.metrics().lease).toMatchObject({ count: 1 });
+    expect(queue.metrics().lease.sum).toBeLessThan(1);
   });
 
   test('a stopped queue is not ready', async () => {

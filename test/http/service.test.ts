@@ -64,7 +64,7 @@ describe('the service routes', () => {
     const metrics = metricsOf({
       status,
       busiest: async () => [],
-      measures: () => server.queue.measures(),
+      metrics: () => server.queue.metrics(),
       readiness: () => server.queue.readiness(),
     });
     looks = 0;

@@ -5,7 +5,6 @@ import { join } from 'node:path';
 import type Database from 'better-sqlite3';
 import { describe, expect, onTestFinished, test } from 'vitest';
 import type { ActiveInput } from '../../src/ingest/active-input.ts';
-import type { Settings } from '../../src/ingest/context.ts';
 import { copyOf } from '../../src/ingest/copies.ts';
 import { FailingInputs } from '../../src/ingest/failing-inputs.ts';
 import {
@@ -17,6 +16,7 @@ import {
   topic,
   UnrecoverableError,
 } from '../../src/ingest/index.ts';
+import type { Settings } from '../../src/ingest/pipeline-context.ts';
 import { SkippedError } from '../../src/ingest/ports.ts';
 import { rejectOf } from '../../src/ingest/rejects.ts';
 import { sqlite } from '../../src/ingest/sqlite/index.ts';

@@ -5,7 +5,7 @@ import { deflateSync, gzipSync, zstdCompressSync } from 'node:zlib';
 import { parse } from 'csv-parse/sync';
 import * as fc from 'fast-check';
 import { describe, expect, onTestFinished, test, vi } from 'vitest';
-import { type Format, RECORD_BYTES } from '../../src/ingest/formats/format.ts';
+import { type Format, RECORD_BYTES } from '../../src/ingest/formats/record-format.ts';
 import { csv, json, lines, ndjson, payloads } from '../../src/ingest/index.ts';
 import { inline } from '../../src/ingest/messages/inline.ts';
 import { Content } from '../../src/ingest/readers/content.ts';

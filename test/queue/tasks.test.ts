@@ -1,7 +1,7 @@
 import { describe, expect, onTestFinished } from 'vitest';
 import { silentLogger } from '../../src/api/logger.ts';
 import type { EnqueueResult } from '../../src/api/queue.ts';
-import { EngineQueue } from '../../src/engine/queue.ts';
+import { EngineQueue } from '../../src/engine/engine-queue.ts';
 import { SqliteStore } from '../../src/storage/sqlite/store.ts';
 import { manualEnvironment } from '../support/manual-environment.ts';
 import { allPages } from '../support/pages.ts';

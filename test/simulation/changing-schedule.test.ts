@@ -3,7 +3,7 @@ import { expect, test, vi } from 'vitest';
 import { Peers } from '../../src/cluster/peer-client.ts';
 import { QueueError } from '../../src/core/errors.ts';
 import { shardOf } from '../../src/core/message-keys.ts';
-import { EngineQueue } from '../../src/engine/queue.ts';
+import { EngineQueue } from '../../src/engine/engine-queue.ts';
 import { CassandraStore } from '../../src/storage/cassandra/store.ts';
 import { JOURNAL, wideTableOf } from '../../src/storage/cassandra/wide-tables.ts';
 import { PartitionTimeoutError, StoreUnavailableError } from '../../src/storage/store.ts';

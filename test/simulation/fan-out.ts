@@ -42,7 +42,7 @@ async function measure(loop: EventLoop, servers: Servers): Promise<FanOut> {
     queue.lease({ topics: [`${prefix}/*`], max: 10, waitMs });
   const peerCalls = (): number =>
     running
-      .flatMap(({ queue }) => CALLS.map((name) => queue.measures().peerCalls.get(name)?.seconds.count ?? 0))
+      .flatMap(({ queue }) => CALLS.map((name) => queue.metrics().peerCalls.get(name)?.seconds.count ?? 0))
       .reduce((sum, calls) => sum + calls);
 
   /** Returns the mean number of calls between servers per task, with one worker at each of `withWorkers`. */

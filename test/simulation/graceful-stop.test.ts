@@ -1,6 +1,6 @@
 /** A server that stops, or gives a shard away, leaves each acknowledged task to the next owner (Q1). */
 import { expect, onTestFinished, test, vi } from 'vitest';
-import type { ClusterQueue } from '../../src/cluster/queue.ts';
+import type { ClusterQueue } from '../../src/cluster/cluster-queue.ts';
 import { Router } from '../../src/cluster/router.ts';
 import { QueueError } from '../../src/core/errors.ts';
 import { wideTableOf } from '../../src/storage/cassandra/wide-tables.ts';

@@ -1,7 +1,7 @@
 /** A shard goes to another server and returns, while a read or a write is under way. No task is missed or damaged. */
 import { expect, test, vi } from 'vitest';
 import { shardOf } from '../../src/core/message-keys.ts';
-import { EngineQueue } from '../../src/engine/queue.ts';
+import { EngineQueue } from '../../src/engine/engine-queue.ts';
 import { StepScheduler } from '../../src/engine/scheduling/step-scheduler.ts';
 import { GroupCommit } from '../../src/engine/writing/group-commit.ts';
 import { DatabaseClock } from '../../src/storage/cassandra/database-clock.ts';

@@ -1,6 +1,6 @@
 /** Programs that embed the queue and live only for seconds must still get their work done, and leave nothing behind. */
 import { expect, test } from 'vitest';
-import type { ClusterQueue } from '../../src/cluster/queue.ts';
+import type { ClusterQueue } from '../../src/cluster/cluster-queue.ts';
 import { JOURNAL, SERVER, TIMER, wideTableOf } from '../../src/storage/cassandra/wide-tables.ts';
 import { namesOf } from '../engine/support/parking.ts';
 import { ackAll } from '../support/queue.ts';

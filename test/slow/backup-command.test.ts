@@ -7,7 +7,7 @@ import Database from 'better-sqlite3';
 import { beforeEach, describe, expect, it, onTestFinished } from 'vitest';
 import type { Queue } from '../../src/api/queue.ts';
 import { openQueue, saveBackup } from '../../src/open.ts';
-import { PAGE_BYTES } from '../../src/storage/sqlite/format.ts';
+import { PAGE_BYTES } from '../../src/storage/sqlite/file-format.ts';
 import { run } from '../cli/support/run.ts';
 import { serve } from '../support/serve.ts';
 import { tempDir } from '../support/temp.ts';

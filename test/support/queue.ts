@@ -2,7 +2,7 @@ import { expect, onTestFinished } from 'vitest';
 import { silentLogger } from '../../src/api/logger.ts';
 import type { LeasedTask, LeaseRequest, Queue, SettleRequest, TaskInput } from '../../src/api/queue.ts';
 import { auditStore } from '../../src/audit/audit.ts';
-import { EngineQueue } from '../../src/engine/queue.ts';
+import { EngineQueue } from '../../src/engine/engine-queue.ts';
 import { SqliteStore } from '../../src/storage/sqlite/store.ts';
 import { type ManualEnvironment, manualEnvironment } from './manual-environment.ts';
 import { times } from './times.ts';

@@ -6,7 +6,7 @@ import { promisify } from 'node:util';
 import { describe, expect } from 'vitest';
 import { silentLogger } from '../../src/api/logger.ts';
 import type { Queue } from '../../src/api/queue.ts';
-import { EngineQueue } from '../../src/engine/queue.ts';
+import { EngineQueue } from '../../src/engine/engine-queue.ts';
 import { SqliteStore } from '../../src/storage/sqlite/store.ts';
 import type { TestQueueOptions } from '../../src/testing/index.ts';
 import { VirtualClock } from '../../src/testing/virtual-clock.ts';

@@ -11,7 +11,7 @@ import {
   type SettingName,
   STORE_SETTINGS,
   type Values,
-} from './settings.ts';
+} from './server-settings.ts';
 
 /** Reports invalid settings. Each message names the value, the rule and an example. */
 export class ConfigError extends Error {

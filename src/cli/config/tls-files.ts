@@ -5,7 +5,7 @@ import { createSecureContext } from 'node:tls';
 import type { TlsCredentials } from '../../core/tls.ts';
 import type { ServerTls } from '../../http/auth/tls-handshakes.ts';
 import { ConfigError, sourceOf } from './read.ts';
-import { type Flags, SETTINGS, type SettingName, type Values } from './settings.ts';
+import { type Flags, SETTINGS, type SettingName, type Values } from './server-settings.ts';
 
 /** Credentials from files, and warnings for the operator. */
 export interface TlsRead<T> {

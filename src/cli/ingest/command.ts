@@ -1,5 +1,5 @@
 import type { Command } from 'commander';
-import { COMMAND_SETTINGS, type Environment } from '../config/settings.ts';
+import { COMMAND_SETTINGS, type Environment } from '../config/server-settings.ts';
 import { examples, flagsOf, withSettings } from '../shared-flags.ts';
 import type { IngestFlags } from './run.ts';
 

@@ -14,11 +14,11 @@ import {
   topic,
 } from '../../ingest/index.ts';
 import { textLogger } from '../../ingest/log-lines.ts';
-import type { Environment, Flags } from '../config/settings.ts';
+import type { Environment, Flags } from '../config/server-settings.ts';
 import { remoteQueue } from '../connect.ts';
 import { EXIT, usage } from '../failure.ts';
 import { note } from '../output.ts';
-import { type IngestSettings, readIngestSettings } from './settings.ts';
+import { type IngestSettings, readIngestSettings } from './settings-file.ts';
 import { openTable, optional } from './target-table.ts';
 
 export interface IngestFlags extends Flags {

@@ -1,7 +1,7 @@
 import { write } from 'node:fs';
 import { Socket } from 'node:net';
 import { type Logger, pino } from 'pino';
-import type { LogLevel } from '../config/settings.ts';
+import type { LogLevel } from '../config/server-settings.ts';
 import { LineBuffer, type Sink } from './line-buffer.ts';
 import { type SerializedError, serializeError } from './serialize-error.ts';
 

@@ -4,7 +4,7 @@ import type { TlsCredentials } from '../../core/tls.ts';
 import type { ServerTls } from '../../http/auth/tls-handshakes.ts';
 import type { HttpServer } from '../../http/server.ts';
 import { ConfigError } from '../config/read.ts';
-import { type Flags, type SERVER_SETTINGS, SETTINGS, type Values } from '../config/settings.ts';
+import { type Flags, type SERVER_SETTINGS, SETTINGS, type Values } from '../config/server-settings.ts';
 import { readCallerTls, readServerTls, type TlsWarning } from '../config/tls-files.ts';
 
 type Settings = Values<(typeof SERVER_SETTINGS)[number]>;

@@ -20,7 +20,7 @@ import { openLocalQueue } from '../../open.ts';
 import { StoreInUseError } from '../../storage/store.ts';
 import type { ListenAddress, StoreAddress } from '../config/parsers.ts';
 import { isGiven, needsKeys, readServerSettings, storeOptionsOf, unknownSettings } from '../config/read.ts';
-import { type Environment, type Flags, SETTINGS } from '../config/settings.ts';
+import { type Environment, type Flags, SETTINGS } from '../config/server-settings.ts';
 import { CommandError, ignoredKeys, noKey, storeFailure } from '../failure.ts';
 import { createLogger } from '../logging/logger.ts';
 import { advertisedUrl } from './advertise.ts';

@@ -4,7 +4,7 @@ import { useContext } from 'preact/hooks';
 import type { DeadLetterGroup, DeadLetterSummary } from '../../api/queue.ts';
 import { hasSums } from '../../core/names.ts';
 import { call, path, queryText, withQuery } from '../api.ts';
-import { atLeast, capitalized, count, counted, timeOfDay } from '../format.ts';
+import { atLeast, capitalized, count, counted, timeOfDay } from '../formatters.ts';
 import { useLive } from '../live.ts';
 import { Action } from '../parts/action-button.tsx';
 import { countedSoFar, MANY, redrive } from '../parts/actions.tsx';

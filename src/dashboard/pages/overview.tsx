@@ -4,7 +4,7 @@ import { useContext } from 'preact/hooks';
 import type { RankedTopic, Overview as Rankings, TopicSort } from '../../api/queue.ts';
 import { hasSums } from '../../core/names.ts';
 import { commandOf, path, serverNow, withQuery } from '../api.ts';
-import { atLeast, brief, capitalized, count, counted, sampleOf } from '../format.ts';
+import { atLeast, brief, capitalized, count, counted, sampleOf } from '../formatters.ts';
 import { useLive } from '../live.ts';
 import { Callout, Card, Empty, Missing, PageTitle, Tiles, TopicLink } from '../parts/basics.tsx';
 import { Charts } from '../parts/history.tsx';

@@ -5,7 +5,7 @@ import { useState } from 'preact/hooks';
 import type { ScheduleInfo, SchedulePage, ScheduleSummary } from '../../api/queue.ts';
 import { firingMetadata, type Run, scheduleInputOf } from '../../core/schedule.ts';
 import { call, commandOf, path, serverNow, type WireTask, withQuery } from '../api.ts';
-import { count, counted } from '../format.ts';
+import { count, counted } from '../formatters.ts';
 import { isGone, useLive } from '../live.ts';
 import { Action } from '../parts/action-button.tsx';
 import { Ago, Badge, Card, Empty, Icon, Missing, PageTitle, Table, TopicLink } from '../parts/basics.tsx';

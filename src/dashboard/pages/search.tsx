@@ -3,7 +3,7 @@ import { Search as SearchIcon, SearchX } from 'lucide-preact';
 import type { SearchResult, TopicPage } from '../../api/queue.ts';
 import { SEARCH_CHARACTERS, SEARCH_RESULTS, TOPIC_BYTES } from '../../core/bounds.ts';
 import { path, queryText, withQuery } from '../api.ts';
-import { atLeast, count, counted, sampleOf, timeOfDay } from '../format.ts';
+import { atLeast, count, counted, sampleOf, timeOfDay } from '../formatters.ts';
 import { useLive } from '../live.ts';
 import { Card, Empty, Missing, PageTitle } from '../parts/basics.tsx';
 import { FoundTaskList } from '../parts/found-tasks.tsx';

@@ -3,7 +3,7 @@
 import { REFUSALS, type RefusalReason } from '../../core/refusals.ts';
 import type { Status } from '../../http/observability/status-page.ts';
 import { path, serverNow } from '../api.ts';
-import { brief, count, counted, size } from '../format.ts';
+import { brief, count, counted, size } from '../formatters.ts';
 import { useLive } from '../live.ts';
 import { Badge, Card, Facts, Missing, NumberCell, PageTitle, Table } from '../parts/basics.tsx';
 import { type Cluster, countShards, Outages } from '../parts/outages.tsx';

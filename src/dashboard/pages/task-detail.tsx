@@ -3,7 +3,7 @@ import { ArrowUpDown, CircleCheck, Clock, Hourglass, OctagonAlert, Play, RotateC
 import type { Explanation, TaskPayload, TopicInfo } from '../../api/queue.ts';
 import { shortIdOf } from '../../core/short-id.ts';
 import { path, serverNow, type WireTask, withQuery } from '../api.ts';
-import { brief, count, counted, taskName } from '../format.ts';
+import { brief, count, counted, taskName } from '../formatters.ts';
 import { useLive } from '../live.ts';
 import { Action } from '../parts/action-button.tsx';
 import { admin, Cancel, EndAttempt, SetTimeout } from '../parts/actions.tsx';

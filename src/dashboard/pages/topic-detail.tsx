@@ -2,7 +2,7 @@
 import { CircleCheck, Clock, Hourglass, Info, OctagonAlert, Unplug } from 'lucide-preact';
 import type { TopicInfo, TopicSnapshot } from '../../api/queue.ts';
 import { path, serverNow } from '../api.ts';
-import { brief, capitalized, count, roughly } from '../format.ts';
+import { brief, capitalized, count, roughly } from '../formatters.ts';
 import { useLive } from '../live.ts';
 import { Pause, Purge, Redrive, Resume } from '../parts/actions.tsx';
 import { Breadcrumbs, Callout, Missing, PageTitle, Tabs, Tiles } from '../parts/basics.tsx';

@@ -3,7 +3,7 @@ import { Folder, Layers } from 'lucide-preact';
 import type { Overview, TopicInfo, TopicPage, TopicSort, TopicSummary } from '../../api/queue.ts';
 import { hasSums } from '../../core/names.ts';
 import { path, withQuery } from '../api.ts';
-import { atLeast, capitalized, count, counted, sampleOf } from '../format.ts';
+import { atLeast, capitalized, count, counted, sampleOf } from '../formatters.ts';
 import { useLive } from '../live.ts';
 import { Pause, Purge, Redrive, Resume } from '../parts/actions.tsx';
 import { Breadcrumbs, Card, Empty, Icon, Missing, PageTitle, Tabs, Tiles } from '../parts/basics.tsx';

@@ -3,7 +3,7 @@ import { Cpu } from 'lucide-preact';
 import type { LeaseInfo, WorkerList } from '../../api/queue.ts';
 import { LISTED_WORKERS } from '../../core/bounds.ts';
 import { path, serverNow } from '../api.ts';
-import { brief, count, taskName } from '../format.ts';
+import { brief, count, taskName } from '../formatters.ts';
 import { useLive } from '../live.ts';
 import { EndAttempt } from '../parts/actions.tsx';
 import { Badge, Card, Empty, Missing, NumberCell, PageTitle, Table, TopicLink } from '../parts/basics.tsx';

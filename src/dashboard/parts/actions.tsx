@@ -4,7 +4,7 @@ import type { ComponentChildren } from 'preact';
 import type { RedriveResult, TopicCounts, TopicInfo } from '../../api/queue.ts';
 import { REFUSALS_SHOWN } from '../../core/bounds.ts';
 import { type CallError, call, newIdempotencyKey, path } from '../api.ts';
-import { atLeast, count, counted, taskName } from '../format.ts';
+import { atLeast, count, counted, taskName } from '../formatters.ts';
 import { cancel, endAttempt, type ShownTask } from '../task-changes.ts';
 import { type Bound, checkAction, checkCancel } from '../task-warnings.ts';
 import { Action } from './action-button.tsx';

@@ -4,7 +4,7 @@ import type { ComponentChildren } from 'preact';
 import { useRef, useState } from 'preact/hooks';
 import type { TaskState, TopicCounts } from '../../api/queue.ts';
 import { type CallError, serverNow } from '../api.ts';
-import { capitalized, count, roughly } from '../format.ts';
+import { capitalized, count, roughly } from '../formatters.ts';
 import type { Live } from '../live.ts';
 import { toPrefix, toScope } from '../route.ts';
 

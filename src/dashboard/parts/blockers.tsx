@@ -2,7 +2,7 @@
 import { Hourglass } from 'lucide-preact';
 import type { Blocker, Explanation, SettingsPatch, TaskPage, TopicCursors, TopicInfo } from '../../api/queue.ts';
 import { path, serverNow, type WireTask, withQuery } from '../api.ts';
-import { brief, count, taskName } from '../format.ts';
+import { brief, count, taskName } from '../formatters.ts';
 import { useLive } from '../live.ts';
 import { toTask } from '../route.ts';
 import { retry } from '../task-changes.ts';

@@ -5,7 +5,7 @@ import type { PriorityCursors, TopicCursors } from '../../api/queue.ts';
 import { describeScanner } from '../../core/describe-scanner.ts';
 import { prioritiesOf } from '../../core/priority.ts';
 import type { TopicSettings } from '../../core/settings.ts';
-import { brief, counted, timeOfDay } from '../format.ts';
+import { brief, counted, timeOfDay } from '../formatters.ts';
 import { toTask } from '../route.ts';
 import { Card, Icon, NumberCell, Table } from './basics.tsx';
 

@@ -3,7 +3,7 @@ import { CornerLeftUp, Folder, Layers } from 'lucide-preact';
 import type { ComponentChildren } from 'preact';
 import type { Overview, TopicCounts } from '../../api/queue.ts';
 import { path, withQuery } from '../api.ts';
-import { capitalized, count, sampleOf } from '../format.ts';
+import { capitalized, count, sampleOf } from '../formatters.ts';
 import { useLive } from '../live.ts';
 import { toPrefix, toTopic, withParams } from '../route.ts';
 import { COUNTED, Icon } from './basics.tsx';

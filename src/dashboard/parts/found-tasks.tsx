@@ -4,7 +4,7 @@ import type { ComponentChildren } from 'preact';
 import { useEffect, useRef, useState } from 'preact/hooks';
 import type { FoundTasks, ScannedTasks, TaskInfo } from '../../api/queue.ts';
 import { type CallError, call, path, serverNow } from '../api.ts';
-import { atLeast, count, counted, timeOfDay } from '../format.ts';
+import { atLeast, count, counted, timeOfDay } from '../formatters.ts';
 import { useLive } from '../live.ts';
 import { Empty, Missing, Problem } from './basics.tsx';
 import { TaskTable } from './task-table.tsx';

@@ -3,7 +3,7 @@ import { ChartLine } from 'lucide-preact';
 import type { History, HistorySpan, TopicCounts } from '../../api/queue.ts';
 import { duration } from '../../core/text.ts';
 import { withQuery } from '../api.ts';
-import { count, rate } from '../format.ts';
+import { count, rate } from '../formatters.ts';
 import { useLive } from '../live.ts';
 import { withParams } from '../route.ts';
 import { admin } from './actions.tsx';

@@ -3,7 +3,7 @@
 import { ServerOff } from 'lucide-preact';
 import type { ServerInfo } from '../../api/queue.ts';
 import type { GoneServer } from '../../http/observability/departed-servers.ts';
-import { count } from '../format.ts';
+import { count } from '../formatters.ts';
 import { Ago, Callout } from './basics.tsx';
 
 export interface Cluster {

@@ -2,7 +2,7 @@
 import type { SettingsPatch, TopicInfo } from '../../api/queue.ts';
 import type { SettingName } from '../../core/settings.ts';
 import { call, path } from '../api.ts';
-import { counted } from '../format.ts';
+import { counted } from '../formatters.ts';
 import { checkSettings, namesOf } from '../setting-warnings.ts';
 import { Action } from './action-button.tsx';
 import { readable, type Value } from './setting-controls.tsx';

@@ -10,7 +10,7 @@ import {
   type TopicSettings,
 } from '../../core/settings.ts';
 import { duration } from '../../core/text.ts';
-import { count, size } from '../format.ts';
+import { count, size } from '../formatters.ts';
 import { NUMBER_FIELD } from './basics.tsx';
 
 export type Value = TopicSettings[SettingName];

@@ -2,7 +2,7 @@
 import { useState } from 'preact/hooks';
 import type { SettingsPatch, TopicInfo } from '../../api/queue.ts';
 import { SETTING_NAMES, type SettingName, TOPIC_SETTINGS } from '../../core/settings.ts';
-import { counted } from '../format.ts';
+import { counted } from '../formatters.ts';
 import { useMay } from '../rights.ts';
 import { Action } from './action-button.tsx';
 import { Badge, Card } from './basics.tsx';

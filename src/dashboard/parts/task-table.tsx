@@ -4,7 +4,7 @@ import type { ComponentChildren } from 'preact';
 import { useLayoutEffect, useRef, useState } from 'preact/hooks';
 import type { TaskState } from '../../api/queue.ts';
 import type { CallError, WireTask } from '../api.ts';
-import { counted, shortened, taskName } from '../format.ts';
+import { counted, shortened, taskName } from '../formatters.ts';
 import { useMay } from '../rights.ts';
 import { toTask, toTopic } from '../route.ts';
 import { cancel, canStartEarly, prioritize, retry } from '../task-changes.ts';

@@ -20,7 +20,7 @@ import type { ErrorKind } from '../../core/attempt-error.ts';
 import { HISTORY } from '../../core/bounds.ts';
 import { duration } from '../../core/text.ts';
 import { serverNow } from '../api.ts';
-import { timeOfDay } from '../format.ts';
+import { timeOfDay } from '../formatters.ts';
 import { Ago, Badge, Card, Icon, type Tone } from './basics.tsx';
 
 type Look = readonly [title: string, tone: Tone, icon: LucideIcon];

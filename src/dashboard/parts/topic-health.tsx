@@ -2,7 +2,7 @@
 import { OctagonAlert, TriangleAlert } from 'lucide-preact';
 import type { History, TaskPage, TopicInfo, TopicSnapshot } from '../../api/queue.ts';
 import { path, withQuery } from '../api.ts';
-import { count, counted, size, taskName } from '../format.ts';
+import { count, counted, size, taskName } from '../formatters.ts';
 import { useLive } from '../live.ts';
 import { toTask, toTopic } from '../route.ts';
 import { admin } from './actions.tsx';

@@ -3,7 +3,7 @@ import { Folder, Layers } from 'lucide-preact';
 import type { RefObject } from 'preact';
 import { useEffect, useId, useLayoutEffect, useRef, useState } from 'preact/hooks';
 import { type Completion, type Completions, complete } from '../completions.ts';
-import { count } from '../format.ts';
+import { count } from '../formatters.ts';
 import { withoutStar, withParams } from '../route.ts';
 import { COUNTED, Icon } from './basics.tsx';
 

@@ -1,6 +1,6 @@
 /** Tables of topics. */
 import type { Blocker, RankedTopic, TopicSummary } from '../../api/queue.ts';
-import { brief, capitalized, size } from '../format.ts';
+import { brief, capitalized, size } from '../formatters.ts';
 import { Badge, COUNTED, NumberCell, Table, TopicLink } from './basics.tsx';
 
 /** A topic is stuck if it has had ready tasks for this long without a lease. */

@@ -4,7 +4,7 @@ import { useState } from 'preact/hooks';
 import type { TaskState, TopicCounts } from '../../api/queue.ts';
 import { PREVIEW_CHARACTERS } from '../../core/bounds.ts';
 import { path, type WireTask, withQuery } from '../api.ts';
-import { capitalized } from '../format.ts';
+import { capitalized } from '../formatters.ts';
 import { useLive } from '../live.ts';
 import { withParams } from '../route.ts';
 import { Card, COUNTED, Empty, Filter, Missing, Tabs } from './basics.tsx';

@@ -3,7 +3,7 @@ import { useState } from 'preact/hooks';
 import type { Trend, Trends } from '../../api/queue.ts';
 import { duration } from '../../core/text.ts';
 import { path, serverNow } from '../api.ts';
-import { rate } from '../format.ts';
+import { rate } from '../formatters.ts';
 import { useLive } from '../live.ts';
 import { toScope } from '../route.ts';
 import { Ago, Badge, Card, NumberCell, Table } from './basics.tsx';

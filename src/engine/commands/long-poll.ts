@@ -82,7 +82,7 @@ class LongPoll {
   }
 
   async run(): Promise<readonly Grant[]> {
-    const { env, scheduler, measures } = this.#engine;
+    const { env, scheduler, metrics } = this.#engine;
     scheduler.workers.noteRequest(this.#request, env.now());
     try {
       for (;;) {
@@ -103,7 +103,7 @@ class LongPoll {
             break;
           }
           case 'answered':
-            if (state.tasks.length > 0) measures.lease.observe((env.monotonic() - this.#activeSince) / 1000);
+            if (state.tasks.length > 0) metrics.lease.observe((env.monotonic() - this.#activeSince) / 1000);
             return state.tasks;
         }
       }

@@ -5,7 +5,7 @@ import { QueueError } from '../../core/errors.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { afterName, compareNames } from '../../core/names.ts';
 import { type ActiveEntry, type ActivePage, lanesIn, mergeActivePages } from '../../storage/indexes.ts';
-import type { ParkingContext } from './context.ts';
+import type { ParkingContext } from './parking-context.ts';
 
 export interface NameRange {
   /** The text with which all names begin. */

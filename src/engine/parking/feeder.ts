@@ -23,8 +23,8 @@ import { allowsPrefetch, type Selection } from '../scheduling/ready-topics.ts';
 import { TimerQueue } from '../scheduling/timer-queue.ts';
 import { CacheMiss, forAll } from '../state/cache-miss.ts';
 import type { Log, Topic } from '../state/topic.ts';
-import type { ParkingContext } from './context.ts';
 import { FeedCache } from './feed-cache.ts';
+import type { ParkingContext } from './parking-context.ts';
 import { Feed } from './prefix-feed.ts';
 
 /** The delay before waiting calls try again after a failed read. */

@@ -18,7 +18,7 @@ import type { Verdict } from '../state/residents.ts';
 import type { Log, Topic } from '../state/topic.ts';
 import { HELD } from '../state/transitions.ts';
 import { areMarksAhead, formatMarks } from '../state/trim-marks.ts';
-import type { ParkingContext } from './context.ts';
+import type { ParkingContext } from './parking-context.ts';
 import type { TimerReader } from './timer-reader.ts';
 
 const NEVER = Number.POSITIVE_INFINITY;

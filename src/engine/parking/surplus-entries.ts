@@ -5,7 +5,7 @@
  */
 import { within } from '../../core/runtime.ts';
 import type { ActiveEntry } from '../../storage/indexes.ts';
-import type { ParkingContext } from './context.ts';
+import type { ParkingContext } from './parking-context.ts';
 
 /** How long a search waits for the deletions. They continue in the background, so a slow partition delays no lease. */
 const WAIT_MS = 100;

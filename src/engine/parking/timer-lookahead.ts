@@ -16,7 +16,7 @@ import { afterPrefix, commonPrefixOf } from '../../core/names.ts';
 import { compareTimers, type TimerEntry } from '../../storage/indexes.ts';
 import { PartitionUnavailableError } from '../../storage/store.ts';
 import type { StepScheduler } from '../scheduling/step-scheduler.ts';
-import type { ParkingContext } from './context.ts';
+import type { ParkingContext } from './parking-context.ts';
 import type { TimerReader } from './timer-reader.ts';
 import { loadDueTopics } from './with-topics.ts';
 

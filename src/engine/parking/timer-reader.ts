@@ -17,7 +17,7 @@ import { KNOBS } from '../../core/knobs.ts';
 import { compareTimers, type TimerEntry } from '../../storage/indexes.ts';
 import { type SystemTimer, TimerQueue } from '../scheduling/timer-queue.ts';
 import type { Topic } from '../state/topic.ts';
-import type { ParkingContext } from './context.ts';
+import type { ParkingContext } from './parking-context.ts';
 import { loadDueTopics } from './with-topics.ts';
 
 /**

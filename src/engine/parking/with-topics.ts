@@ -7,7 +7,7 @@ import { StoreDamagedError } from '../../storage/store.ts';
 import { TopicsLoadingError, TopicsUnavailableError } from '../loading/unavailable-topics.ts';
 import { CacheMiss, forAll } from '../state/cache-miss.ts';
 import type { Topic } from '../state/topic.ts';
-import type { ParkingContext } from './context.ts';
+import type { ParkingContext } from './parking-context.ts';
 
 /**
  * Loads topics by name, and runs a decision on them. It skips the topics of other servers, and those whose rows are

@@ -1,11 +1,11 @@
 /** The table of Prometheus metrics: name, help text, how to read the value, and an optional label. */
-import type { CallMeasures, Distribution, QueueMeasures, QueueStatus } from '../../api/queue.ts';
+import type { CallMetrics, Distribution, QueueMetrics, QueueStatus } from '../../api/queue.ts';
 import type { BudgetUsage, Usage } from '../overload/budgets.ts';
 
 /** A snapshot of the server's state. All metrics of one scrape come from the same snapshot. */
 export interface Snapshot {
   readonly status: QueueStatus;
-  readonly measures: QueueMeasures;
+  readonly metrics: QueueMetrics;
   readonly ready: boolean;
   /** The usage of the HTTP server's budgets. Null if this process serves no requests. */
   readonly budgets: BudgetUsage | null;
@@ -32,9 +32,9 @@ const bothShares = ({ budgets }: Snapshot, read: (usage: Usage) => number): Seri
         ['rest', read(budgets.memory.rest)],
       ];
 
-const failures = (calls: ReadonlyMap<string, CallMeasures>): Series<number> =>
+const failures = (calls: ReadonlyMap<string, CallMetrics>): Series<number> =>
   [...calls].map(([name, { failed }]) => [name, failed] as const);
-const durations = (calls: ReadonlyMap<string, CallMeasures>): Series<Distribution> =>
+const durations = (calls: ReadonlyMap<string, CallMetrics>): Series<Distribution> =>
   [...calls].map(([name, { seconds }]) => [name, seconds] as const);
 
 export const GAUGES: readonly Metric<number>[] = [
@@ -155,13 +155,13 @@ export const COUNTERS: readonly Metric<number>[] = [
   [
     'ebbmark_store_errors_total',
     'Failed calls to the store, by operation.',
-    ({ measures }) => failures(measures.storeCalls),
+    ({ metrics }) => failures(metrics.storeCalls),
     'operation',
   ],
   [
     'ebbmark_peer_errors_total',
     'Failed calls to other servers, by call.',
-    ({ measures }) => failures(measures.peerCalls),
+    ({ metrics }) => failures(metrics.peerCalls),
     'call',
   ],
   [
@@ -176,40 +176,40 @@ export const HISTOGRAMS: readonly Metric<Distribution>[] = [
   [
     'ebbmark_enqueue_duration_seconds',
     'Duration of enqueue calls, until the tasks are on disk.',
-    ({ measures }) => measures.enqueue,
+    ({ metrics }) => metrics.enqueue,
   ],
   [
     'ebbmark_lease_duration_seconds',
     'Duration of lease calls that got tasks, from when a task was ready.',
-    ({ measures }) => measures.lease,
+    ({ metrics }) => metrics.lease,
   ],
   [
     'ebbmark_settle_duration_seconds',
     'Duration of calls that settle tasks, extend leases or save progress.',
-    ({ measures }) => measures.settle,
+    ({ metrics }) => metrics.settle,
   ],
   [
     'ebbmark_task_wait_seconds',
     'How long tasks waited from when they were ready until they were leased.',
-    ({ measures }) => measures.wait,
+    ({ metrics }) => metrics.wait,
   ],
-  ['ebbmark_task_age_at_success_seconds', 'Time from enqueue to completion.', ({ measures }) => measures.ageAtSuccess],
+  ['ebbmark_task_age_at_success_seconds', 'Time from enqueue to completion.', ({ metrics }) => metrics.ageAtSuccess],
   [
     'ebbmark_store_call_duration_seconds',
     'Duration of calls to the store, by operation.',
-    ({ measures }) => durations(measures.storeCalls),
+    ({ metrics }) => durations(metrics.storeCalls),
     'operation',
   ],
   [
     'ebbmark_store_batch_rows',
     'Rows in each write to the store, by operation.',
-    ({ measures }) => [...measures.batches],
+    ({ metrics }) => [...metrics.batches],
     'operation',
   ],
   [
     'ebbmark_peer_call_duration_seconds',
     'Duration of calls to other servers on the same store, by call. `ready` waits for tasks.',
-    ({ measures }) => durations(measures.peerCalls),
+    ({ metrics }) => durations(metrics.peerCalls),
     'call',
   ],
 ];

@@ -35,14 +35,14 @@ export interface MetricsOptions {
  * millions.
  */
 export function metricsOf(
-  queue: Pick<Queue, 'status' | 'busiest' | 'measures' | 'readiness'>,
+  queue: Pick<Queue, 'status' | 'busiest' | 'metrics' | 'readiness'>,
   { processMetrics = false, budgets, logLinesDropped }: MetricsOptions = {},
 ): Metrics {
   const registry = new Registry();
   const isReady = async (): Promise<boolean> => (await queue.readiness()).ready;
   const snapshot = async (): Promise<Snapshot> => ({
     status: queue.status(),
-    measures: queue.measures(),
+    metrics: queue.metrics(),
     ready: await within(systemTimers, READY_MS, isReady(), false).catch(() => false),
     budgets: budgets?.usage() ?? null,
     logLinesDropped: logLinesDropped?.() ?? null,

@@ -7,7 +7,7 @@ import { type InfoRecord, type Options, type Parser, parse } from 'csv-parse';
 import { show } from '../../core/errors.ts';
 import { isLineEnd } from '../decoding/byte-reader.ts';
 import type { Content } from '../readers/content.ts';
-import { checkRest, decode, type Encoding, markLength, RECORD_BYTES, withRest } from './format.ts';
+import { checkRest, decode, type Encoding, markLength, RECORD_BYTES, withRest } from './record-format.ts';
 
 export interface Row {
   /** The fields, or what is wrong with the row's syntax. */

@@ -3,7 +3,15 @@ import { checkFields } from '../../core/fields.ts';
 import type { BadStep, Step } from '../ports.ts';
 import type { Content } from '../readers/content.ts';
 import { type Dialect, type Row, rowsOf } from './csv-rows.ts';
-import { BadRecord, checkEncoding, checkUtf8, type Encoding, type Format, stepOf, unreadable } from './format.ts';
+import {
+  BadRecord,
+  checkEncoding,
+  checkUtf8,
+  type Encoding,
+  type Format,
+  stepOf,
+  unreadable,
+} from './record-format.ts';
 
 export interface CsvOptions {
   /**

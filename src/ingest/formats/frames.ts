@@ -4,7 +4,7 @@
 import { LazyStep } from '../copies.ts';
 import type { BadStep, Step } from '../ports.ts';
 import type { Content } from '../readers/content.ts';
-import { BadRecord, BrokenSyntax, checkRest, markLength, RECORD_BYTES, stepOf, withRest } from './format.ts';
+import { BadRecord, BrokenSyntax, checkRest, markLength, RECORD_BYTES, stepOf, withRest } from './record-format.ts';
 
 /** If a frame exceeds `RECORD_BYTES`, its reject stores only this many bytes. */
 const KEPT_BYTES = 65_536;

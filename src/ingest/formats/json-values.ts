@@ -2,7 +2,7 @@
 import { getHeapStatistics } from 'node:v8';
 import { invalid, show, textOfError } from '../../core/errors.ts';
 import { endOfString, findInexactNumber, isInteger, keepsDigits } from '../../core/json-numbers.ts';
-import { BadRecord } from './format.ts';
+import { BadRecord } from './record-format.ts';
 
 export interface NumberOptions {
   /**

@@ -4,10 +4,10 @@
  */
 import { invalid, show, textOfError } from '../../core/errors.ts';
 import { checkFields } from '../../core/fields.ts';
-import { BrokenSyntax, checkUtf8, type Format, unreadable } from './format.ts';
 import { type Framing, framed } from './frames.ts';
 import { byteSet, isWellFormed, OPENING, PUNCTUATION, Scanner, SPACE } from './json-scanner.ts';
 import { checkValueCount, jsonParser, type NumberOptions } from './json-values.ts';
+import { BrokenSyntax, checkUtf8, type Format, unreadable } from './record-format.ts';
 
 export interface JsonOptions extends NumberOptions {
   /**

@@ -1,9 +1,9 @@
 /** Formats in which each line is a record. */
 import { checkFields } from '../../core/fields.ts';
 import type { Content } from '../readers/content.ts';
-import { checkEncoding, checkUtf8, decode, type Encoding, type Format, markLength } from './format.ts';
 import { framed } from './frames.ts';
 import { jsonParser, type NumberOptions } from './json-values.ts';
+import { checkEncoding, checkUtf8, decode, type Encoding, type Format, markLength } from './record-format.ts';
 
 export interface LinesOptions {
   /**

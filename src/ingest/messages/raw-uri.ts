@@ -1,5 +1,5 @@
 import type { Contents, Message } from '../ports.ts';
-import { textOf } from './json.ts';
+import { textOf } from './decode-payload.ts';
 
 const SIGNED = /^https?:.*[?&](?:sig|(?:x-amz-|x-goog-)?signature)=/i;
 /** The parameters with which S3, CloudFront, Google and Azure sign an address. */

@@ -12,7 +12,7 @@
 import { show } from '../../core/errors.ts';
 import { s3Input } from '../location.ts';
 import type { Contents, Input, Message } from '../ports.ts';
-import { at, jsonOf } from './json.ts';
+import { at, jsonOf } from './decode-payload.ts';
 
 /** The result for one part of a message. */
 type Part = { readonly input: Input } | { readonly discarded: string } | { readonly malformed: string };

@@ -1,6 +1,6 @@
 import { UnrecoverableError } from '../../client/errors.ts';
 import { invalid } from '../../core/errors.ts';
-import type { Format } from '../formats/format.ts';
+import type { Format } from '../formats/record-format.ts';
 import type { Location } from '../location.ts';
 import { type Reader, SkippedError } from '../ports.ts';
 import { Content, type Open } from './content.ts';

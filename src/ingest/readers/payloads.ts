@@ -2,9 +2,9 @@ import { Readable } from 'node:stream';
 import type { TaskPayload } from '../../api/queue.ts';
 import { UnrecoverableError } from '../../client/errors.ts';
 import { checkFields } from '../../core/fields.ts';
-import type { Format } from '../formats/format.ts';
+import type { Format } from '../formats/record-format.ts';
+import { sizeOf } from '../messages/decode-payload.ts';
 import type { Inline } from '../messages/inline.ts';
-import { sizeOf } from '../messages/json.ts';
 import type { Input, Reader } from '../ports.ts';
 import { Content } from './content.ts';
 

@@ -5,7 +5,7 @@
 import { closeSync, existsSync, fstatSync, openSync, readSync } from 'node:fs';
 import type { Database } from 'better-sqlite3';
 import { StoreDamagedError, StoreUnavailableError } from '../store.ts';
-import { APPLICATION_ID, SCHEMA, SQL_TABLES } from './format.ts';
+import { APPLICATION_ID, SCHEMA, SQL_TABLES } from './file-format.ts';
 
 const HEADER_BYTES = 100;
 const MAGIC = 'SQLite format 3\0';

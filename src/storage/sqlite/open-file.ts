@@ -22,7 +22,7 @@ import { dirname, resolve } from 'node:path';
 import Database from 'better-sqlite3';
 import { type Migration, StoreMissingError, StoreUnavailableError } from '../store.ts';
 import { inUse, isBusy, sqliteCode, storeError } from './driver-errors.ts';
-import { createTables, SCHEMA } from './format.ts';
+import { createTables, SCHEMA } from './file-format.ts';
 import { checkContents, checkHeader, damaged } from './inspect.ts';
 import { walFault } from './wal.ts';
 

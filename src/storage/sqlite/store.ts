@@ -22,8 +22,8 @@ import {
 import { type ContentRow, type KeyOf, type Rows, TABLES, type Table } from '../tables.ts';
 import { BulkDeletes } from './bulk-deletes.ts';
 import { isDamage, isDiskError, isUnconfirmed, sqliteCode, storeError } from './driver-errors.ts';
+import { SCHEMA } from './file-format.ts';
 import { FileGuard, type GuardLog } from './file-guard.ts';
-import { SCHEMA } from './format.ts';
 import { CheckpointIndexes } from './indexes.ts';
 import { Journal } from './journal.ts';
 import { LargeContent } from './large-content.ts';

@@ -7,7 +7,7 @@ import { LRUCache } from 'lru-cache';
 import { COLUMNS, type Columns, type Value } from '../row-accessors.ts';
 import { StoreDamagedError } from '../store.ts';
 import { type Rows, TABLES, type Table } from '../tables.ts';
-import { sqlName } from './format.ts';
+import { sqlName } from './file-format.ts';
 
 type Row = Record<string, Value> & { readonly version: number; readonly keepUntil?: number | null };
 

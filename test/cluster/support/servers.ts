@@ -3,9 +3,9 @@ import { Agent } from 'undici';
 import { expect, onTestFinished } from 'vitest';
 import { systemEnvironment } from '../../../src/api/environment.ts';
 import { silentLogger } from '../../../src/api/logger.ts';
+import { ClusterQueue } from '../../../src/cluster/cluster-queue.ts';
 import { HttpPeerTransport } from '../../../src/cluster/http-peer-transport.ts';
 import { type PeerRequest, type PeerResponse, PeerUnreachableError } from '../../../src/cluster/peer-client.ts';
-import { ClusterQueue } from '../../../src/cluster/queue.ts';
 import { ROLES } from '../../../src/core/api-key.ts';
 import { shardOf } from '../../../src/core/message-keys.ts';
 import { createServer, type ServerOptions } from '../../../src/http/server.ts';
@@ -130,7 +130,7 @@ async function startServer(database: WideColumnDatabase, options: ServerOptions)
   onTestFinished(() => http.stop(0).then(() => queue.stop()));
   const url = await http.listen('127.0.0.1', 0);
   /** The number of calls of a method that this server has made to its peers, and that have ended. */
-  const peerCalls = (method: string): number => queue.measures().peerCalls.get(method)?.seconds.count ?? 0;
+  const peerCalls = (method: string): number => queue.metrics().peerCalls.get(method)?.seconds.count ?? 0;
   return { queue, transport, budgets: http.budgets, url, peerCalls };
 }
 

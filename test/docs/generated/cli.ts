@@ -1,7 +1,7 @@
 /** The reference of the command line: the help of each command, under the headings of `ebbmark --help`. */
 import type { Command } from 'commander';
 import { createProgram } from '../../../src/cli/command-tree.ts';
-import { COMMAND_SETTINGS, SETTINGS } from '../../../src/cli/config/settings.ts';
+import { COMMAND_SETTINGS, SETTINGS } from '../../../src/cli/config/server-settings.ts';
 
 /** The page explains these flags once, and not for each command. */
 const SHARED_FLAGS: ReadonlySet<string> = new Set(COMMAND_SETTINGS.map((name) => `--${SETTINGS[name].flag}`));

@@ -21,8 +21,8 @@ export interface Compared {
   ask<T>(invoke: (queue: Queue) => Promise<T>): Promise<T>;
   /** The parent of the compared topic. Default: `COMPARED_PREFIX`. */
   readonly prefix?: string;
-  /** Whether a lease may return nothing beside a ready task, as it does while the owner is unreachable. */
-  readonly mayMissTasks?: boolean;
+  /** Whether faults are injected. A lease may then miss a ready task, and a list may miss a purged one. */
+  readonly hasFaults?: boolean;
   /** Whether unwritten rows may fill the store's buffer. A call that it refuses must then change nothing. */
   readonly mayBeFull?: boolean;
   readonly startsAt: number;
@@ -82,7 +82,7 @@ export class Comparison {
   async lease(): Promise<void> {
     const leasable = this.reference.leasable();
     const [leased] = await this.#target.ask((queue) => queue.lease({ topics: [this.topic] }));
-    if (leased === undefined && this.#target.mayMissTasks) return;
+    if (leased === undefined && this.#target.hasFaults) return;
     if (leased === undefined) return equal([], leasable.map(this.#shown));
     const task = leasable.find(({ id }) => id === leased.id);
     ok(task, `${leased.id} was leased instead of one of [${leasable.map(({ id }) => id)}]`);
@@ -177,7 +177,7 @@ export class Comparison {
     const asked = reference.tasks.filter((task) => reference.isKept(task) && isAsked(task));
     // After a fault, a purge ends in the background. It moves delayed tasks into their logs, perhaps behind the cursor
     // of the list. Each moves only once, so a second list must have it.
-    if (this.#target.mayMissTasks && listed.length < asked.length) {
+    if (this.#target.hasFaults && listed.length < asked.length) {
       const ids = new Set(listed.map(({ id }) => id));
       listed.push(...(await list()).filter(({ id, reason }) => reason === PURGED_REASON && !ids.has(id)));
     }

@@ -2,7 +2,7 @@
 
 import { silentLogger } from '../../../src/api/logger.ts';
 import type { EngineOptions } from '../../../src/engine/engine.ts';
-import { EngineQueue } from '../../../src/engine/queue.ts';
+import { EngineQueue } from '../../../src/engine/engine-queue.ts';
 import { MemoryStore, MemoryTables } from '../../../src/storage/memory.ts';
 import { type Change, type Store, StoreUnavailableError, type TrimmedRange } from '../../../src/storage/store.ts';
 import type { KeyOf, Rows, Table } from '../../../src/storage/tables.ts';

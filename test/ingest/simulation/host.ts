@@ -1,4 +1,4 @@
-import type { IngestEnvironment } from '../../../src/ingest/context.ts';
+import type { IngestEnvironment } from '../../../src/ingest/pipeline-context.ts';
 import type { SeededRandom } from '../../../src/testing/seeded-random.ts';
 import type { Timeline } from '../../../src/testing/timeline.ts';
 

@@ -4,7 +4,7 @@ import { gzipSync, zstdCompressSync } from 'node:zlib';
 import * as fc from 'fast-check';
 import { expect } from 'vitest';
 import { UnrecoverableError } from '../../../src/client/errors.ts';
-import type { Format } from '../../../src/ingest/formats/format.ts';
+import type { Format } from '../../../src/ingest/formats/record-format.ts';
 import { Content } from '../../../src/ingest/readers/content.ts';
 
 /** Stands for a bad record in a list of records. */

@@ -1,7 +1,6 @@
 import Database from 'better-sqlite3';
 import { onTestFinished } from 'vitest';
 import type { QueueLogger } from '../../../src/index.ts';
-import { systemEnvironment } from '../../../src/ingest/context.ts';
 import {
   type IngestCounts,
   type Input,
@@ -11,6 +10,7 @@ import {
   type Step,
   topic,
 } from '../../../src/ingest/index.ts';
+import { systemEnvironment } from '../../../src/ingest/pipeline-context.ts';
 import { sqlite } from '../../../src/ingest/sqlite/index.ts';
 import type { Kind } from '../../client/support/queue.ts';
 import { eventually, serverForTest } from '../../http/support/server.ts';

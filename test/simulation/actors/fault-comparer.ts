@@ -53,7 +53,7 @@ export class FaultComparer extends Client<World> {
     const mayBeFull = world.scenario.store === 'cassandra' && world.scenario.knobs.unwrittenBytes !== undefined;
     const comparison = new Comparison(random, {
       ask: (invoke) => this.#ask(invoke, deployment, startsAt + UNIT_MS),
-      ...{ startsAt, unitMs: UNIT_MS, prefix: `${COMPARED_PREFIX}${world.nextToken()}/`, mayMissTasks: true },
+      ...{ startsAt, unitMs: UNIT_MS, prefix: `${COMPARED_PREFIX}${world.nextToken()}/`, hasFaults: true },
       mayBeFull,
       order: { ordered, stopAtDead: ordered && random.chance(0.5) },
     });

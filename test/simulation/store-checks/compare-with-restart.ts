@@ -6,7 +6,7 @@
 import { silentLogger } from '../../../src/api/logger.ts';
 import type { Queue, TaskInfo, TaskPage } from '../../../src/api/queue.ts';
 import { QueueError } from '../../../src/core/errors.ts';
-import { EngineQueue } from '../../../src/engine/queue.ts';
+import { EngineQueue } from '../../../src/engine/engine-queue.ts';
 import { MemoryStore, type MemoryTables } from '../../../src/storage/memory.ts';
 import type { ServerProcess } from '../world/server-process.ts';
 

@@ -2,7 +2,7 @@ import { readFileSync, statSync, truncateSync, writeFileSync } from 'node:fs';
 import { dirname } from 'node:path';
 import Database from 'better-sqlite3';
 import { describe, expect, it } from 'vitest';
-import { PAGE_BYTES, SCHEMA } from '../../../src/storage/sqlite/format.ts';
+import { PAGE_BYTES, SCHEMA } from '../../../src/storage/sqlite/file-format.ts';
 import { SqliteStore } from '../../../src/storage/sqlite/store.ts';
 import { tempFile } from '../../support/temp.ts';
 import { fill, idsOf, range } from './fill.ts';

@@ -3,7 +3,7 @@ import { copyFileSync, existsSync, renameSync, rmSync } from 'node:fs';
 import { expect, it, onTestFinished } from 'vitest';
 import { systemEnvironment } from '../../../src/api/environment.ts';
 import { silentLogger } from '../../../src/api/logger.ts';
-import { EngineQueue } from '../../../src/engine/queue.ts';
+import { EngineQueue } from '../../../src/engine/engine-queue.ts';
 import { stageSqliteStore } from '../../../src/storage/sqlite/replace-file.ts';
 import { eventually } from '../../http/support/server.ts';
 import { tempFile } from '../../support/temp.ts';

@@ -2,7 +2,7 @@ import { chmodSync, chownSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, it, onTestFinished, vi } from 'vitest';
 import { BulkDeletes } from '../../../src/storage/sqlite/bulk-deletes.ts';
-import { PAGE_BYTES } from '../../../src/storage/sqlite/format.ts';
+import { PAGE_BYTES } from '../../../src/storage/sqlite/file-format.ts';
 import { compactSqliteStore } from '../../../src/storage/sqlite/replace-file.ts';
 import { eventually } from '../../http/support/server.ts';
 import { ackAll, tasksOf, testQueue } from '../../support/queue.ts';

@@ -2,7 +2,7 @@
 import type { QueueLogger } from '../../../../src/api/logger.ts';
 import { auditStore } from '../../../../src/audit/audit.ts';
 import type { AuditReport } from '../../../../src/audit/report.ts';
-import { ClusterQueue } from '../../../../src/cluster/queue.ts';
+import { ClusterQueue } from '../../../../src/cluster/cluster-queue.ts';
 import { KNOBS } from '../../../../src/core/knobs.ts';
 import { throttledWarnings } from '../../../../src/core/throttled-warnings.ts';
 import type { AuditableStore } from '../../../../src/storage/auditable-store.ts';

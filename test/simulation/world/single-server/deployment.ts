@@ -1,6 +1,6 @@
 /** One server at a time on a store that it locks, as on SQLite. */
 import type { QueueLogger } from '../../../../src/api/logger.ts';
-import { EngineQueue } from '../../../../src/engine/queue.ts';
+import { EngineQueue } from '../../../../src/engine/engine-queue.ts';
 import { MemoryStore } from '../../../../src/storage/memory.ts';
 import type { TopicRow } from '../../../../src/storage/tables.ts';
 import { auditStore } from '../../../engine/support/audit.ts';

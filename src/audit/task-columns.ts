@@ -8,7 +8,7 @@ import { changed, isPurged, isSettled, isUntouched } from '../engine/state/task-
 import { isDelayed } from '../engine/state/transitions.ts';
 import type { Change } from '../storage/store.ts';
 import { type CheckpointRow, isContentRef, isFragment, LOST_CONTENT, type TaskRow } from '../storage/tables.ts';
-import type { Audit } from './context.ts';
+import type { Audit } from './audit-context.ts';
 import { checkPointers } from './messages.ts';
 
 const tableOf = (task: AnyTask) => (isDelayed(task) ? 'delayed' : 'task');

@@ -27,15 +27,15 @@ export class Distribution {
   }
 }
 
-/** Measurements of one kind of call. */
-export interface CallMeasures {
+/** The metrics of one kind of call. */
+export interface CallMetrics {
   /** The durations in seconds, including failed calls. */
   readonly seconds: Distribution;
   failed: number;
 }
 
-/** Measurements since the start of the queue. The queue updates this object in place. */
-export interface QueueMeasures {
+/** The metrics since the start of the queue. The queue updates this object in place. */
+export interface QueueMetrics {
   /** The duration of enqueue calls in seconds, until the tasks are on disk. */
   readonly enqueue: Distribution;
   /** The duration of lease calls in seconds, from the moment when a task was ready. Only calls that got tasks count. */
@@ -47,11 +47,11 @@ export interface QueueMeasures {
   /** The time from the enqueue of each completed task to its completion, in seconds. */
   readonly ageAtSuccess: Distribution;
   /** Calls to the store, by name. */
-  readonly storeCalls: ReadonlyMap<string, CallMeasures>;
+  readonly storeCalls: ReadonlyMap<string, CallMetrics>;
   /** The number of rows in each write to the store, by the name of the store call. */
   readonly batches: ReadonlyMap<string, Distribution>;
   /** Calls to peers, by name. A call without an answer counts as failed. */
-  readonly peerCalls: ReadonlyMap<string, CallMeasures>;
+  readonly peerCalls: ReadonlyMap<string, CallMetrics>;
 }
 
 const CALL_SECONDS = [0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30];
@@ -60,22 +60,22 @@ const PEER_SECONDS = [0.002, 0.01, 0.05, 0.2, 1, 5, 30];
 const WAIT_SECONDS = [0.005, 0.025, 0.1, 0.5, 1, 5, 15, 60, 300, 900, 3_600, 14_400, 86_400];
 const BATCH_ROWS = [1, 2, 5, 10, 20, 50, 100, 200];
 
-export class Measures implements QueueMeasures {
+export class MetricsRecorder implements QueueMetrics {
   readonly enqueue = new Distribution(CALL_SECONDS);
   readonly lease = new Distribution(CALL_SECONDS);
   readonly settle = new Distribution(CALL_SECONDS);
   readonly wait = new Distribution(WAIT_SECONDS);
   readonly ageAtSuccess = new Distribution(WAIT_SECONDS);
-  readonly storeCalls = new Map<string, CallMeasures>();
+  readonly storeCalls = new Map<string, CallMetrics>();
   readonly batches = new Map<string, Distribution>();
-  readonly peerCalls = new Map<string, CallMeasures>();
+  readonly peerCalls = new Map<string, CallMetrics>();
 
-  storeCall(name: string): CallMeasures {
-    return ofKey(this.storeCalls, name, () => callMeasures(STORE_SECONDS));
+  storeCall(name: string): CallMetrics {
+    return ofKey(this.storeCalls, name, () => callMetrics(STORE_SECONDS));
   }
 
-  peerCall(name: string): CallMeasures {
-    return ofKey(this.peerCalls, name, () => callMeasures(PEER_SECONDS));
+  peerCall(name: string): CallMetrics {
+    return ofKey(this.peerCalls, name, () => callMetrics(PEER_SECONDS));
   }
 
   batch(name: string): Distribution {
@@ -90,22 +90,22 @@ export class Measures implements QueueMeasures {
  * @param hasFailed whether an error counts as a failure. Default: every error does
  */
 export function measured<T>(
-  measures: CallMeasures,
+  metrics: CallMetrics,
   clock: () => number,
   call: () => Promise<T>,
   hasFailed: (error: unknown) => boolean = () => true,
 ): Promise<T> {
   const startedAt = clock();
   const answer = call();
-  const end = (): void => measures.seconds.observe((clock() - startedAt) / 1000);
+  const end = (): void => metrics.seconds.observe((clock() - startedAt) / 1000);
   answer.then(end, (error: unknown) => {
     end();
-    if (hasFailed(error)) measures.failed++;
+    if (hasFailed(error)) metrics.failed++;
   });
   return answer;
 }
 
-const callMeasures = (bounds: readonly number[]): CallMeasures => ({ seconds: new Distribution(bounds), failed: 0 });
+const callMetrics = (bounds: readonly number[]): CallMetrics => ({ seconds: new Distribution(bounds), failed: 0 });
 
 function ofKey<T>(map: Map<string, T>, key: string, make: () => T): T {
   if (!map.has(key)) map.set(key, make());

@@ -5,8 +5,8 @@
  */
 
 import { Keyring } from '../api/keys.ts';
-import { Measures } from '../api/measures.ts';
 import type { ForwardingKey, Queue, QueueStatus, ServerInfo } from '../api/queue.ts';
+import { MetricsRecorder } from '../api/queue-metrics.ts';
 import { shardOf } from '../core/message-keys.ts';
 import type { PeerAnswers } from '../core/wire.ts';
 import { Counters } from '../engine/counters.ts';
@@ -124,8 +124,8 @@ export class ClusterQueue extends RoutedQueue implements Queue {
     );
   }
 
-  measures() {
-    return this.#self.session?.queue.measures() ?? new Measures();
+  metrics() {
+    return this.#self.session?.queue.metrics() ?? new MetricsRecorder();
   }
 
   leasedCount(mostPerKey?: number): number {

@@ -6,7 +6,6 @@
 import { copyInput } from '../api/copy-input.ts';
 import { Keyring, type KeyStore } from '../api/keys.ts';
 import { type QueueLogger, throttledWarnings } from '../api/logger.ts';
-import type { Distribution, Measures } from '../api/measures.ts';
 import { type Implementations, invoke, OPERATIONS, type QueueOperation } from '../api/operations/index.ts';
 import { isLongPoll } from '../api/operations/operation.ts';
 import { QueueBase } from '../api/operations/queue-base.ts';
@@ -22,6 +21,7 @@ import type {
   ServerInfo,
   TaskInput,
 } from '../api/queue.ts';
+import type { Distribution, MetricsRecorder } from '../api/queue-metrics.ts';
 import { traceEnqueue, traceEnqueueMany, traceLease, traceSettle } from '../api/traced-calls.ts';
 import { checkLease } from '../api/validate.ts';
 import { type ErrorCode, QueueError } from '../core/errors.ts';
@@ -216,13 +216,13 @@ export class EngineQueue extends QueueBase implements Queue {
       this.#run<EnqueueResult | readonly EnqueueResult[]>(() => {
         if (Array.isArray(input)) return enqueue(this.#engine, topic, input as readonly TaskInput[], options);
         return enqueue(this.#engine, topic, [input as TaskInput], options).then(accepted);
-      }, this.#engine.measures.enqueue).catch(rethrowWithTopic),
+      }, this.#engine.metrics.enqueue).catch(rethrowWithTopic),
     );
   }
 
   enqueueMany: Queue['enqueueMany'] = (input, options = {}) =>
     traceEnqueueMany(input, (tasks) =>
-      this.#run(() => enqueueMany(this.#engine, tasks, copyInput(options)), this.#engine.measures.enqueue),
+      this.#run(() => enqueueMany(this.#engine, tasks, copyInput(options)), this.#engine.metrics.enqueue),
     );
 
   lease(request: LeaseRequest = {}): Promise<readonly LeasedTask[]> {
@@ -262,7 +262,7 @@ export class EngineQueue extends QueueBase implements Queue {
   }
 
   settle: Queue['settle'] = (request) =>
-    traceSettle(request, () => this.#run(() => settle(this.#engine, request), this.#engine.measures.settle));
+    traceSettle(request, () => this.#run(() => settle(this.#engine, request), this.#engine.metrics.settle));
 
   endLeasesOfKeys: Queue['endLeasesOfKeys'] = (ids) => this.#run(() => endLeasesOfKeys(this.#engine, ids));
 
@@ -302,8 +302,8 @@ export class EngineQueue extends QueueBase implements Queue {
     return [{ name: 'this server', address: null, shards, status: this.status() }];
   }
 
-  measures(): Measures {
-    return this.#engine.measures;
+  metrics(): MetricsRecorder {
+    return this.#engine.metrics;
   }
 
   /** See `LeaseIndex.count`. */
