@@ -20,6 +20,8 @@ export const SCHEDULE_PAYLOAD_BYTES = 256 * 1024;
 export const MAX_PAYLOAD_BYTES = { min: 1024, default: 1024 * 1024, max: 16 * 1024 * 1024 } as const;
 export const PROGRESS_BYTES = 64 * 1024;
 export const METADATA_BYTES = 8 * 1024;
+/** No more fields fit into `METADATA_BYTES`, because each takes at least six bytes of JSON. */
+export const METADATA_FIELDS = Math.floor(METADATA_BYTES / 6);
 /**
  * The maximum nesting depth of a payload, a result and an HTTP body. Deeper values could overflow the stack of a peer
  * or a worker, which would fail each lease that contains the task.

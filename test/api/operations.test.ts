@@ -6,7 +6,7 @@ import { expect, onTestFinished, test } from 'vitest';
 import { documentedTypes } from '../../scripts/documented-types.ts';
 import { HTTP_OPERATIONS, OPERATIONS, QUEUE_OPERATIONS } from '../../src/api/operations/index.ts';
 import { isLongPoll, type Operation, takesOptions } from '../../src/api/operations/operation.ts';
-import { JsonOrBytes, Strict, traitsOf } from '../../src/api/schemas/schema.ts';
+import { COMPONENTS, JsonOrBytes, type Schema, Strict, traitsOf } from '../../src/api/schemas/schema.ts';
 import { afterWaiting, isPeerMethod } from '../../src/cluster/peer-methods.ts';
 import { started } from '../engine/support/server.ts';
 
@@ -83,4 +83,19 @@ test('the published declarations document methods and fields, and equal the infe
 
 test('a schema refuses bytes in a field that the HTTP client would not encode', () => {
   expect(() => Strict({ note: JsonOrBytes('A note.', 'A note as base64.') })).toThrow('cannot carry bytes');
+});
+
+/** The paths of the lists and open objects in a schema whose size has no limit. */
+function unboundedIn(schema: Schema, path: string): string[] {
+  if (schema.$ref) return unboundedIn(COMPONENTS.find(({ $id }) => `${$id}#` === schema.$ref)!, path);
+  const types = [schema.type].flat();
+  const isOpen = types.includes('object') && schema.additionalProperties !== false;
+  const isUnbounded = types.includes('array') ? !schema.maxItems : isOpen && !schema.maxProperties;
+  const parts = { ...(schema.properties as object), ...(schema.items !== undefined && { '*': schema.items }) };
+  const inParts = Object.entries(parts).flatMap(([name, part]) => unboundedIn(part as Schema, `${path}/${name}`));
+  return isUnbounded ? [path, ...inParts] : inParts;
+}
+
+test('each list and each open object in a request has a limit (Q10)', () => {
+  expect(HTTP_OPERATIONS.flatMap((name) => unboundedIn(OPERATIONS[name].body ?? {}, name))).toEqual([]);
 });

@@ -197,6 +197,7 @@ describe.each(operations)('$operationId', ({ method, operationId, security, resp
     });
     return;
   }
+  if (!(operationId in KEYED)) throw new Error(`add the operation ${operationId} to the table KEYED in this file`);
   const [, roles, right, outside] = KEYED[operationId]!;
   const allTopics = outside === NOT_FOR_SOME;
   const call = () => prepareCall(KEYED[operationId]!);

@@ -3,7 +3,7 @@
  * it, and the OpenAPI document and the public types come from it. The builders need no package, so the client can load
  * schemas too.
  */
-import { METADATA_BYTES } from '../../core/bounds.ts';
+import { METADATA_BYTES, METADATA_FIELDS } from '../../core/bounds.ts';
 import { BYTES_FIELDS } from '../../core/wire.ts';
 
 export type JsonValue = null | boolean | number | string | readonly JsonValue[] | { readonly [key: string]: JsonValue };
@@ -83,6 +83,7 @@ export const Time = builder<number>({
 /** An object whose values are strings. */
 export const Strings = builder<Readonly<Record<string, string>>>({
   type: 'object',
+  maxProperties: METADATA_FIELDS,
   // Rejects huge property names first. Ajv would take seconds to escape one in the error for its value.
   propertyNames: { type: 'string', maxLength: METADATA_BYTES },
   additionalProperties: { type: 'string' },

@@ -209,6 +209,7 @@ export const AttemptError = Strict(
       List(
         Strict({ ...errorKind, message: Text() }),
         'The errors behind this one, the nearest first. The queue keeps four, each with 256 characters of its message.',
+        { maxItems: 1_000 },
       ),
     ),
   },

@@ -48,6 +48,7 @@ export const SettingsPatch = Strict(
         OneOf(Settings.SETTING_NAMES),
         'Settings that the topic takes from its prefix again, or from the defaults.',
         {
+          maxItems: Settings.SETTING_NAMES.length,
           examples: [['maxInFlight']],
         },
       ),
@@ -55,6 +56,7 @@ export const SettingsPatch = Strict(
     ifOwn: Optional({
       type: 'object',
       additionalProperties: {},
+      maxProperties: Settings.SETTING_NAMES.length + 1,
       [TRAITS]: { typeText: "Omit<SettingsPatch, 'ifOwn' | 'purgedAt'>" },
       description:
         'A precondition, in the form of a change. Fails with `settings-conflict`, unless the topic itself sets these values, and none of the settings in `unset`.',

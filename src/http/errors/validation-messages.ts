@@ -15,6 +15,7 @@ interface Described {
   readonly maxItems?: number;
   readonly uniqueItems?: boolean;
   readonly minProperties?: number;
+  readonly maxProperties?: number;
   readonly pattern?: string;
   readonly contentEncoding?: string;
   /** Describes the pattern in words. */
@@ -101,6 +102,7 @@ function ruleOfType(type: string, schema: Described): string {
     case 'array':
       return `a list${sized(schema.minItems, schema.maxItems, 'items')}${schema.uniqueItems ? ' without repetitions' : ''}`;
     case 'object':
+      if (schema.maxProperties) return `an object${sized(schema.minProperties, schema.maxProperties, 'fields')}`;
       return schema.minProperties ? 'an object with at least one field' : 'an object';
     case 'boolean':
       return 'true or false';
