@@ -6,6 +6,8 @@ import { JSON_DEPTH } from '../core/bounds.ts';
 import { asLiteral, CONTENT_FIELDS, isRecord } from '../core/fields.ts';
 import { JsonText, jsonText } from '../core/json.ts';
 
+const SHORT_STRING = 256;
+
 /** Copies one input, or each input of a list. Invalid values stay as they are, so that validation can name them. */
 export const copyInput = <I>(input: I): I => (Array.isArray(input) ? ([...input].map(copyOne) as I) : copyOne(input));
 
@@ -16,9 +18,13 @@ function copyOne<I>(input: I): I {
   return copy as I;
 }
 
-/** Copies bytes, or converts an object to JSON text. That adds no work, because the store needs the text anyway. */
+/**
+ * Copies bytes, or converts an object or a long string to JSON text. The store needs that text anyway, and a decision
+ * that runs several times must not make it each time (Q10).
+ */
 function copyContent(value: unknown): unknown {
-  if (typeof value !== 'object' || value === null) return value;
+  const isLongString = typeof value === 'string' && value.length > SHORT_STRING;
+  if (!isLongString && (typeof value !== 'object' || value === null)) return value;
   if (value instanceof Uint8Array) return new Uint8Array(value);
   try {
     return new JsonText(jsonText(value, '', JSON_DEPTH));

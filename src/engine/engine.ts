@@ -387,6 +387,8 @@ export class Engine {
       const options = { maxBytes: step.length > 1 ? this.steps.bytes : undefined, isLongWork: offset > 0 };
       try {
         results.push(...(await this.execute(() => decideStep(step), undefined, options)));
+        // Grows the steps again. Otherwise a few large items at the start would cause a commit for each small one.
+        size = Math.min(maxItems, 2 * size);
       } catch (error) {
         if (error instanceof DecisionTooLargeError && step.length > 1) {
           size = Math.ceil(step.length / 4);

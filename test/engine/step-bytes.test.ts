@@ -56,6 +56,12 @@ function meteredStore(server: Server, isInline: boolean) {
   return { store: Object.assign(store, { largeBytes, read, readRange, commit }), load };
 }
 
+/** Leases all tasks of a topic. One call may not suffice, because it ends after `KNOBS.leaseLoads` reads. */
+async function readyPayloads(queue: EngineQueue, topic: string): Promise<readonly unknown[]> {
+  const payloads = payloadsOf(await queue.lease({ topics: [topic], max: 1_000 }));
+  return payloads.length === 0 ? [] : [...payloads, ...(await readyPayloads(queue, topic))];
+}
+
 async function start(server: Server, isInline = true) {
   const { store, load } = meteredStore(server, isInline);
   const queue = await server.startOn(store, { cacheBytes: MB });
@@ -182,7 +188,18 @@ describe.each([
     );
     expect(results).toMatchObject(inputs.map(() => ({ replaced: true })));
     expect(load.peakUncommitted).toBeLessThan(20 * MB);
-    expect(payloadsOf(await queue.lease({ max: TASKS }))).toEqual([...inputs.keys()]);
+    expect(await readyPayloads(queue, 'a')).toEqual([...inputs.keys()]);
+  });
+
+  test('the steps of a call grow again after its large tasks', async () => {
+    const { queue, store } = await restarted(async () => {});
+    const commit = vi.spyOn(store, 'commit');
+    const replacements = inputs.slice(0, 40).map(({ messageId }) => ({ messageId, onDuplicate: 'replace' as const }));
+    await queue.enqueue(
+      'a',
+      [...replacements, ...times(960, () => ({}))].map((task) => ({ ...task, payload: 0 })),
+    );
+    expect(commit.mock.calls.length).toBeLessThan(15);
   });
 
   test('a producer can repeat a call that took several steps, also after a failure between them', async () => {
@@ -202,8 +219,7 @@ describe.each([
     const results = await call();
     expect(await call()).toEqual(results);
     expect(load.peakUncommitted).toBeLessThan(20 * MB);
-    for (const topic of ['a', 'b'])
-      expect(payloadsOf(await queue.lease({ topics: [topic], max: 1_000 }))).toEqual([...inputs.keys()]);
+    for (const topic of ['a', 'b']) expect(await readyPayloads(queue, topic)).toEqual([...inputs.keys()]);
   });
 
   test('one call releases many large tasks with new payloads in several steps', async () => {

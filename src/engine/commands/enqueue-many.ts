@@ -36,6 +36,8 @@ interface Item {
   readonly index: number;
   /** The validated task, or its error. Null: not validated yet, because validation needs the topic's settings. */
   checked: Checked | null;
+  /** Null: not computed yet. Each later step needs the checksum again, and a payload can have megabytes. */
+  checksum: number | null;
 }
 
 type Answer = ReturnType<Receipt['once']>;
@@ -95,8 +97,8 @@ export async function enqueueMany(
       const receipt = receipts.get(item.shard);
       if (receipt === undefined) return { result: decide(), isRepeat: false };
       const { messageId } = input;
-      const checksum = checksumOf(topic, messageId, checked instanceof QueueError ? textOf(input) : checked.payload);
-      return receipt.once({ sequence: producer!.sequence + position, checksum, messageId }, decide);
+      item.checksum ??= checksumOf(topic, messageId, checked instanceof QueueError ? textOf(input) : checked.payload);
+      return receipt.once({ sequence: producer!.sequence + position, checksum: item.checksum, messageId }, decide);
     };
     const answers = forAll(covered, (item, at) => {
       const answer = answerOf(item, at);
@@ -132,7 +134,7 @@ function itemOf(task: TopicTask, index: number, position: number, shards: number
   try {
     const topic = checkTopic(task?.topic, `/tasks/${position}/topic`);
     const { topic: _, ...input } = copyInput(task);
-    return { topic, shard: shardOf(topic, shards), input, position, index, checked: null };
+    return { topic, shard: shardOf(topic, shards), input, position, index, checked: null, checksum: null };
   } catch (error) {
     if (error instanceof QueueError) return error;
     throw error;
