@@ -67,7 +67,7 @@ export const KNOBS = {
    * scan finds them. Otherwise new topics with ascending names could prolong one scan for ever.
    */
   listedLaterMs: 10_000,
-  /** The most feeds in the feeder's cache. A feed searches one prefix for parked topics. */
+  /** At least this many empty feeds fit into the feeder's cache. A feed searches one prefix for parked topics. */
   selections: 2_000,
   /** The feeds may together hold this many names of topics, or more if the heap is large (`feed-cache.ts`). */
   feedNames: 20_000,

@@ -14,7 +14,7 @@ import type { TaskRow } from '../../src/storage/tables.ts';
 import { setKnobs } from '../simulation/world/knobs.ts';
 import { ackAll, releaseAll } from '../support/queue.ts';
 import { times } from '../support/times.ts';
-import { fill, MINUTE, NO_ROOM, namesOf, restart } from './support/parking.ts';
+import { fill, MINUTE, NO_ROOM, namesOf, restart, work } from './support/parking.ts';
 import { started } from './support/server.ts';
 
 const keyOf = (digit: string) => ({ id: digit.repeat(12), share: 1 / 2, limit: 100_000 });
@@ -280,6 +280,23 @@ test('the unused feeds of many keys push out no feed that a call still needs', a
   await queue.lease({ topics: prefixesOf('new/', 5), key: GOOD });
   const kept = [...(get.mock.contexts[0] as FeedCache).all()].map(({ prefix }) => prefix);
   expect(kept).toEqual(expect.arrayContaining(namesOf('new/', 5).map((name) => `${name}/`)));
+});
+
+test('leases that need more feeds together than the cache holds all get their tasks', async () => {
+  setKnobs({ selections: 100, feedNames: 200 });
+  const { server } = await started();
+  const stems = namesOf('t/', 8);
+  for (const priority of [0, 3, 5, 7, 9])
+    await fill(
+      server.queue,
+      stems.map((stem) => `${stem}/0000/${priority}`),
+      1,
+      { priority },
+    );
+  const queue = await restart(server);
+  const worker = (stem: string) => work(queue, 5, { topics: prefixesOf(`${stem}/`, 10), order: 'priority' });
+  const served = await Promise.all(stems.map(worker));
+  expect(served).toEqual(stems.map((stem) => [9, 7, 5, 3, 0].map((priority) => `${stem}/0000/${priority}`)));
 });
 
 test('callers without a key queue a bounded number of searches, and a stop does not run them', async () => {

@@ -72,6 +72,8 @@ class LongPoll {
   #state: PollState = { name: 'leasing' };
   /** Tells the scheduler whether the woken call has leased tasks. It resolves the last promise from `#onWoken`. */
   #reportOutcome: ((hasLeased: boolean) => void) | undefined;
+  /** Ends the pin on the call's feeds. Null: the call is not searching. */
+  #unpinFeeds: (() => void) | null = null;
 
   constructor(engine: Engine, request: CheckedLease, signal: AbortSignal | undefined) {
     this.#engine = engine;
@@ -119,7 +121,10 @@ class LongPoll {
     const previous = this.#state;
     this.#state = next;
     if (previous.name === 'waiting') previous.wait.close();
-    if (!isUndecided(next)) this.#reportOutcome?.(next.name === 'committing');
+    if (isUndecided(next)) return;
+    this.#unpinFeeds?.();
+    this.#unpinFeeds = null;
+    this.#reportOutcome?.(next.name === 'committing');
   }
 
   /**
@@ -128,6 +133,10 @@ class LongPoll {
    */
   async #lease(): Promise<void> {
     this.#engine.feeder.checkRoom(this.#request);
+    // Renews the pin, because the call may need other feeds by now.
+    const unpinEarlier = this.#unpinFeeds;
+    this.#unpinFeeds = this.#engine.feeder.pin(this.#request);
+    unpinEarlier?.();
     const filling = this.#engine.feeder.fill(this.#request);
     if (filling !== null) await filling.catch(() => {});
     try {
@@ -310,11 +319,12 @@ export async function untilReady(
   do {
     lacksTopics = false;
     feeder.checkRoom(request);
+    const unpinFeeds = feeder.pin(request);
     // Ignores a failed `fill`: the call counts only the topics in memory, and the feeder retries its read later.
     // Retrying here could block the event loop, because a read can fail without any delay.
     const [{ status }] = await Promise.allSettled([feeder.fill(request)]);
     try {
-      const { wait } = await engine.execute(countOrWait, () => false);
+      const { wait } = await engine.execute(countOrWait, () => false).finally(unpinFeeds);
       await wait?.ended.finally(wait.close);
       await turn;
       if (wait === undefined && status === 'fulfilled' && env.monotonic() < startedAt + CLEANUP_MS)

@@ -4,6 +4,9 @@
  *
  * One lease call can need a thousand feeds. So each API key gets only a share of the cache and of the concurrent steps
  * (Q10). A feed counts towards the key whose call created it.
+ *
+ * A lease call *pins* its feeds while it searches. Without pins, concurrent calls could evict each other's finished
+ * feeds, and none would ever have all its feeds at once.
  */
 import { TIERS } from '../../core/bounds.ts';
 import { QueueError } from '../../core/errors.ts';
@@ -20,6 +23,10 @@ const CONCURRENT_STEPS = { all: 4, ofKey: 2 };
  * for resident topics.
  */
 const NAMES = { bytes: 660, share: 1 / 4 };
+/** The estimated memory of a feed without names: a fixed part, and the position of its scan in each shard. */
+const EMPTY_FEED_BYTES = { base: 1_500, shard: 100 };
+/** The share of the capacity that pins protect from eviction. The oldest pins come first. */
+const PINNED_SHARE = 1 / 2;
 /** The cache recounts the sizes of its feeds when they may have grown by this share of its capacity. */
 const RECOUNT_SHARE = 1 / 16;
 
@@ -43,14 +50,20 @@ export class FeedCache {
   /** When each feed was last used, as a value of `#uses`. */
   readonly #usedAt = new WeakMap<Feed, number>();
   #uses = 0;
+  /** The number of calls that have pinned each feed, the oldest pin first. */
+  readonly #pins = new Map<Feed, number>();
   /** The capacity, in topic names. Names need their own budget, because feeds keep those of evicted topics. */
   readonly #capacity: number;
+  /** The least size of a feed, in topic names. */
+  readonly #emptySize: number;
   /** An upper bound for the number of names that were added since `makeRoom` last added up the feeds' sizes. */
   #growth = 0;
 
   /** @param topicBytes the budget for resident topics */
-  constructor(topicBytes: number) {
+  constructor(topicBytes: number, shards: number) {
     this.#capacity = Math.max(KNOBS.feedNames, (Math.min(topicBytes, MAX_TOPIC_BYTES) * NAMES.share) / NAMES.bytes);
+    const emptyBytes = EMPTY_FEED_BYTES.base + shards * EMPTY_FEED_BYTES.shard;
+    this.#emptySize = Math.min(emptyBytes / NAMES.bytes, this.#capacity / KNOBS.selections);
   }
 
   all(): Iterable<Feed> {
@@ -84,6 +97,16 @@ export class FeedCache {
     return feed;
   }
 
+  pin(feed: Feed): void {
+    this.#pins.set(feed, (this.#pins.get(feed) ?? 0) + 1);
+  }
+
+  unpin(feed: Feed): void {
+    const pins = this.#pins.get(feed)!;
+    if (pins > 1) this.#pins.set(feed, pins - 1);
+    else this.#pins.delete(feed);
+  }
+
   /**
    * Evicts feeds until their topic names fit the capacity (Q10). It ignores feeds that read the index or wait to read
    * it, because `checkRoom` limits their number.
@@ -96,7 +119,8 @@ export class FeedCache {
     const idle = [...this.#feeds.values()].filter(({ stepping }) => stepping === null);
     let excess = idle.reduce((sum, feed) => sum + this.sizeOf(feed), -this.#capacity);
     if (excess <= 0) return;
-    const oldestFirst = this.#oldestFirst(idle, this.sizeOf);
+    const pinned = this.#protectedByPins();
+    const oldestFirst = this.#oldestFirst(idle, this.sizeOf).filter(({ feed }) => !pinned.has(feed));
     // First evicts the feeds of an API key that holds over half of the cache, so that it cannot push out other feeds.
     const overShare = oldestFirst.filter(({ feed, ofKey }) => this.#shareOf.has(feed) && ofKey > this.#capacity / 2);
     for (const { feed } of new Set([...overShare, ...oldestFirst])) {
@@ -106,9 +130,8 @@ export class FeedCache {
     }
   }
 
-  /** A feed's size, in topic names. Small feeds get a minimum size, so at most `KNOBS.selections` feeds fit. */
-  readonly sizeOf = ({ line, newcomers }: Feed): number =>
-    Math.max(line.size + newcomers.size, this.#capacity / KNOBS.selections);
+  /** A feed's size, in topic names. */
+  readonly sizeOf = ({ line, newcomers }: Feed): number => Math.max(line.size + newcomers.size, this.#emptySize);
 
   /** Runs a feed's index read within the concurrency limits of its API key and of the server. */
   run(feed: Feed, step: () => Promise<void>): Promise<void> {
@@ -137,6 +160,17 @@ export class FeedCache {
       'busy',
       `The server still has to search ${waiting} prefixes${key === undefined ? '' : ' for this key'}; try again in a moment, or lease from fewer prefixes`,
     );
+  }
+
+  #protectedByPins(): ReadonlySet<Feed> {
+    const feeds = new Set<Feed>();
+    let room = this.#capacity * PINNED_SHARE;
+    for (const feed of this.#pins.keys()) {
+      room -= this.sizeOf(feed);
+      if (room < 0) break;
+      feeds.add(feed);
+    }
+    return feeds;
   }
 
   #add(feed: Feed, key: string | undefined): Feed {

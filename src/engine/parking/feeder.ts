@@ -57,7 +57,7 @@ export class Feeder {
 
   constructor(engine: ParkingContext, onFailure: (error: unknown) => void) {
     this.#engine = engine;
-    this.#feeds = new FeedCache(engine.state.residents.limits.topicBytes);
+    this.#feeds = new FeedCache(engine.state.residents.limits.topicBytes, engine.store.shards);
     const { monotonic, timer } = engine.env;
     this.retryTimer = new TimerQueue({ now: monotonic, timer }, () => engine.scheduler.waiters.wakeAll());
     this.#onFailure = onFailure;
@@ -66,6 +66,15 @@ export class Feeder {
   /** Refuses a lease by prefix if its caller has queued too many index reads. @throws QueueError `busy` */
   checkRoom({ key, prefixes }: Selection): void {
     if (prefixes.length > 0) this.#feeds.checkRoom(key?.id);
+  }
+
+  /** Keeps the feeds of a request in the cache while its call searches. @returns a function that ends the pin */
+  pin(request: Request): () => void {
+    const feeds = this.#feedsOf(request);
+    for (const feed of feeds) this.#feeds.pin(feed);
+    return () => {
+      for (const feed of feeds) this.#feeds.unpin(feed);
+    };
   }
 
   /**
