@@ -70,14 +70,17 @@ test('a task with a time to live behind a backlog expires without a read of that
   expect(await reads()).toBeLessThanOrEqual(200);
 });
 
-test('after a restart, one search for due blocks serves a whole backlog', async ({ server, queue }) => {
+test('after a restart, the expirer reads a backlog without an entry or a search for each block', async ({
+  server,
+  queue,
+}) => {
   for (let call = 0; call < 3; call++) await queue.enqueue('a', tasksOf(1_000));
   await queue.enqueue('a', { payload: 1, ttlMs: 1_000 });
   const due = vi.spyOn(Expiries.prototype, 'due');
   await server.restart();
   await server.pass(3_000);
   expect(server.queue.status().expired).toBe(1);
-  expect(due).toHaveBeenCalledOnce();
+  expect(due).not.toHaveBeenCalled();
 });
 
 test('a backlog that never ends keeps no expiry times of leased tasks', async ({ queue }) => {

@@ -17,7 +17,8 @@ const slicesOf = ({ store }: Engine) => Array.from({ length: store.shards }, (_,
 /** Parses a `scanner` row's repair counts. Unreadable counts restart at 0, so that they cannot stop the scanner. */
 function repairsOf({ repairs }: ScannerRow): Repairs {
   try {
-    return { ...NO_REPAIRS, ...JSON.parse(repairs) };
+    const counts = Object.entries(JSON.parse(repairs)).filter(([, count]) => Number.isSafeInteger(count));
+    return { ...NO_REPAIRS, ...Object.fromEntries(counts) };
   } catch {
     return NO_REPAIRS;
   }

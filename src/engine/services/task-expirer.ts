@@ -13,7 +13,6 @@ import { Expiries } from '../state/expiries.ts';
 import { blockOf, stepSize } from '../state/steps.ts';
 import { dueTime, isUntouched } from '../state/task-row.ts';
 import { type Log, taskIn } from '../state/topic.ts';
-import { UNRECORDED } from '../util/deadlines.ts';
 import { handleDeadline } from './lease-reaper.ts';
 
 /** In each log of a topic, expires the due tasks of one block of ids. @returns whether more blocks are due */
@@ -36,7 +35,7 @@ async function expireBlock(engine: Engine, log: Log): Promise<boolean> {
   const { name } = log.topic;
   const expiries = log.expiries ?? (await engine.resumableStep(name, () => markAllBlocksDue(engine, log)));
   const isCurrent = (): boolean => state.topics.get(name) === log.topic && log.expiries === expiries;
-  const block = expiries.nextBlock(env.now());
+  const block = expiries.nextBlock(env.now(), blockOf(log.scanCursor));
   let progress: Progress | null =
     block === undefined
       ? null
@@ -50,7 +49,8 @@ async function expireBlock(engine: Engine, log: Log): Promise<boolean> {
   if (expiries.hasPending) return true;
   await engine.resumableStep(name, () => {
     if (!isCurrent()) return;
-    state.edit(log).wakeAt = expiries.size === 0 ? null : expiries.earliest();
+    const earliest = expiries.earliest();
+    state.edit(log).wakeAt = earliest === Number.POSITIVE_INFINITY ? null : earliest;
     // Drops the expiry times of a short log to save memory. Rereading its few tasks is cheap.
     if (log.nextId - log.scanCursor <= KNOBS.stepRows) state.undo.set(log, 'expiries', null);
   });
@@ -59,9 +59,8 @@ async function expireBlock(engine: Engine, log: Log): Promise<boolean> {
 
 function markAllBlocksDue({ state }: Engine, log: Log): Expiries {
   const { scanCursor, nextId, wakeAt } = log;
-  const expiries = new Expiries();
-  if (wakeAt === null) return expiries;
-  for (let block = blockOf(scanCursor); block <= blockOf(nextId - 1); block++) expiries.set(block, wakeAt, UNRECORDED);
+  if (wakeAt === null || scanCursor >= nextId) return new Expiries();
+  const expiries = new Expiries({ from: blockOf(scanCursor), to: blockOf(nextId - 1) + 1, dueAt: wakeAt });
   state.undo.set(log, 'expiries', expiries);
   return expiries;
 }
@@ -105,8 +104,6 @@ function expireStep(
   }
   forAll(due, (row) => handleDeadline(engine, log, row, now));
   if (to < blockEnd()) return { ...start, from: to, earliest };
-  if (expiries.timeOf(block) !== start.dueAt) return null;
-  if (earliest === Number.POSITIVE_INFINITY) expiries.delete(block, engine.state.undo);
-  else expiries.set(block, earliest, engine.state.undo);
+  if (expiries.timeOf(block) === start.dueAt) expiries.finish(block, earliest, engine.state.undo);
   return null;
 }

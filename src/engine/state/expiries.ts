@@ -1,20 +1,56 @@
 /** The earliest expiry time in each block of a log's waiting tasks (`blockOf`), for the task expirer. */
 import { Deadlines } from '../util/deadlines.ts';
+import type { UndoLog } from './undo-log.ts';
+
+/** The blocks from `from` up to, but without, `to`. The task expirer has not read them since the topic's load. */
+interface UnreadBlocks {
+  readonly from: number;
+  readonly to: number;
+  /** A lower bound for their expiry times. */
+  readonly dueAt: number;
+}
 
 export class Expiries extends Deadlines {
+  /** A range instead of an entry for each block, because a log can have millions of them (Q10). Null: there are none. */
+  unread: UnreadBlocks | null;
   /** A cached stack of the due blocks that the last search has found, and that are still unread. */
   #pending: number[] = [];
 
+  constructor(unread: UnreadBlocks | null = null) {
+    super();
+    this.unread = unread;
+  }
+
   get hasPending(): boolean {
-    return this.#pending.length > 0;
+    return this.unread !== null || this.#pending.length > 0;
+  }
+
+  override timeOf(block: number): number {
+    const { unread } = this;
+    const isUnread = unread !== null && block >= unread.from && block < unread.to;
+    return isUnread ? Math.min(unread.dueAt, super.timeOf(block)) : super.timeOf(block);
+  }
+
+  override earliest(): number {
+    return Math.min(super.earliest(), this.unread?.dueAt ?? Number.POSITIVE_INFINITY);
   }
 
   /**
-   * Returns the most overdue block of the last search. It may no longer be due. One search serves many calls, because
-   * it scans all blocks (Q10).
+   * Returns the first unread block, or else the most overdue block of the last search. That block may no longer be due.
+   * One search serves many calls, because it scans all blocks (Q10).
+   * @param first the block of the scan cursor. Earlier blocks need no read
    */
-  nextBlock(now: number): number | undefined {
+  nextBlock(now: number, first: number): number | undefined {
+    if (this.unread !== null) return Math.min(Math.max(this.unread.from, first), this.unread.to - 1);
     if (!this.hasPending) this.#pending = this.due(now).toSorted((a, b) => this.timeOf(b) - this.timeOf(a) || b - a);
     return this.#pending.pop();
+  }
+
+  /** Records the result of reading the block that `nextBlock` has returned. @param earliest Infinity: no task expires */
+  finish(block: number, earliest: number, undo: UndoLog): void {
+    this.set(block, earliest === Number.POSITIVE_INFINITY ? undefined : earliest, undo);
+    const { unread } = this;
+    if (unread === null || block < unread.from || block >= unread.to) return;
+    undo.set(this as Expiries, 'unread', block + 1 < unread.to ? { ...unread, from: block + 1 } : null);
   }
 }
