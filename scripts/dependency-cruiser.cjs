@@ -17,7 +17,7 @@ const OPEN = '^src/open\\.ts$';
 /** What an address and its settings may look like, which the program's settings have to know before a store is opened. */
 const ADDRESS = '^src/storage/cassandra/cql/address\\.ts$';
 const HEAP_SIZE = '^src/heap-size\\.ts$';
-const PORT = '^src/storage/store\\.ts$';
+const PORT = '^src/storage/(store|transfer-window)\\.ts$';
 /** The rows that pass through the port, and functions over their columns. */
 const TABLES = '^src/storage/(tables|row-accessors|checkpoint-walk|indexes)\\.ts$';
 /** The subfolders of http/ whose code each subfolder may import. `routes` may import all of them. */

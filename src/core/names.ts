@@ -108,3 +108,6 @@ export function commonPrefixOf(a: string, b: string): string {
   for (let at = 0; at < a.length && a[at] === b[at]; at++) if (a[at] === '/') length = at + 1;
   return `${a.slice(0, length)}*`;
 }
+
+/** The longest prefix that covers a topic: `crawl/*` for `crawl/a`, and `*` for `mail`. */
+export const parentPrefixOf = (topic: string): string => `${topic.slice(0, topic.lastIndexOf('/') + 1)}*`;

@@ -156,6 +156,7 @@ export class DerivedState implements StateObserver {
     for (const row of loaded?.leased ?? []) leases.add(log, row);
     assertCheckpoint(log.toRow(), log, open?.size ?? 0);
     invariant(!loaded?.hasSkippedTask, log.toRow(), 'the scan cursor has passed a task that was never leased');
+    invariant(!loaded?.lacksLastTask, log.toRow(), `the next id is ${log.nextId}, but the task before it is missing`);
     invariant(areMarksValid(log.trimMarks, log.nextId), log.toRow(), 'the trim marks of a checkpoint are unreadable');
     open?.noteLoad(log.toRow());
     // Assigns these read-only fields without the undo log. No decision has seen the log yet, so there is nothing to

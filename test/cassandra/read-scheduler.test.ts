@@ -4,6 +4,7 @@ import { KNOBS } from '../../src/core/knobs.ts';
 import { messageIdKey } from '../../src/core/message-keys.ts';
 import { ReadScheduler } from '../../src/storage/cassandra/read-scheduler.ts';
 import { StoreUnavailableError } from '../../src/storage/store.ts';
+import { TransferWindow } from '../../src/storage/transfer-window.ts';
 import { manualEnvironment } from '../support/manual-environment.ts';
 import { memoryKeyspace } from './memory-keyspace.ts';
 
@@ -74,4 +75,20 @@ test('paced reads are few, tenants take turns, and reads without an answer do no
   answer();
   await Promise.all(reads);
   expect(read).toHaveBeenCalledTimes(200);
+});
+
+test.each([
+  ['rows', (scheduler: ReadScheduler, read: () => Promise<number>) => scheduler.run('evil/large', read, 200)],
+  [
+    'a transfer window',
+    (scheduler: ReadScheduler, read: () => Promise<number>) =>
+      new TransferWindow(manualEnvironment().timer).run('evil/large', 1, () => scheduler.run('evil/large', read)),
+  ],
+])("a read that holds %s passes its tenant's other reads", async (_what, run) => {
+  const scheduler = new ReadScheduler(manualEnvironment());
+  let sent = 0;
+  const read = async () => ++sent;
+  const flood = Array.from({ length: 5_000 }, (_, at) => scheduler.run(`evil/${at}/t`, read));
+  expect(await run(scheduler, read)).toBeLessThan(KNOBS.concurrentReads + 10);
+  await Promise.all(flood);
 });

@@ -34,9 +34,7 @@ async function filled() {
 }
 
 test.each(CASES)('a wrong $column in tier $tier', async ({ tier, column }) => {
-  // No other column bounds `nextId`, and a walk over its missing rows takes time in proportion to the error.
-  const large = column === 'nextId' ? 10_000 : 2 ** 40;
-  for (const [error, memory] of [1, -1, 2, -2, large].flatMap((error) =>
+  for (const [error, memory] of [1, -1, 2, -2, 2 ** 40].flatMap((error) =>
     [{}, NO_ROOM].map((m) => [error, m] as const),
   )) {
     const server = await filled();

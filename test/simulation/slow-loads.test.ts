@@ -184,3 +184,20 @@ test('`endLeases` does not succeed before a new owner has loaded all leases', ()
     expect((await next.topic('t/*')).counts.leased).toBe(0);
   });
 });
+
+test("a call does not wait for another tenant's topics that began to load together with its own", () => {
+  const budgets = { cacheBytes: 0, spareTopics: 0, isTenantActive: () => true };
+  return inCluster({ servers: 1, shards: 2, topicBytes: 0, budgets }, async ({ queue, loop }) => {
+    const [find, hang] = [TableReader.prototype.find, Promise.withResolvers<void>()];
+    vi.spyOn(TableReader.prototype, 'find').mockImplementation(function (this: TableReader, table, keys) {
+      const hangs = keys.some((key) => 'prefix' in key && String(key.prefix).startsWith('t/evil/'));
+      return (hangs ? hang.promise : Promise.resolve()).then(() => find.call(this, table, keys));
+    });
+    const mixed = queue.enqueueMany(['t/evil/a', 't/good/a'].map((topic) => ({ topic, payload: 1 })));
+    await loop.sleep(1);
+    const enqueued = queue.enqueue('t/good/a', { payload: 2 }).then(() => 'enqueued');
+    expect(await Promise.race([enqueued, loop.sleep(1_000)])).toBe('enqueued');
+    hang.resolve();
+    await mixed;
+  });
+});

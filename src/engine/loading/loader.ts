@@ -9,7 +9,7 @@ import { pMapIterable } from 'p-map';
 import { pause, within } from '../../api/environment.ts';
 import { QueueError } from '../../core/errors.ts';
 import { KNOBS } from '../../core/knobs.ts';
-import { TransferWindow } from '../../core/transfer-window.ts';
+import { parentPrefixOf } from '../../core/names.ts';
 import {
   type DelayedPage,
   delayedPage,
@@ -26,6 +26,7 @@ import {
   type TaskRow,
   type TopicRow,
 } from '../../storage/tables.ts';
+import { TransferWindow } from '../../storage/transfer-window.ts';
 import type { StepScheduler } from '../scheduling/step-scheduler.ts';
 import { type CachedTable, ROW_BYTES } from '../state/cache-entry.ts';
 import {
@@ -48,7 +49,7 @@ import { type Log, OPEN_TASK_BYTES, Topic } from '../state/topic.ts';
 import { UNRECORDED } from '../util/deadlines.ts';
 import { faultsOf, locateDamage } from './damaged-topics.ts';
 import { type SlowLoadContext, SlowLoads } from './slow-loads.ts';
-import { loadIsolated, TopicsUnavailableError } from './unavailable-topics.ts';
+import { allLoaded, loadIsolated, TopicsUnavailableError } from './unavailable-topics.ts';
 
 /** The row limit for reading a topic's checkpoints. No topic has this many, so one read returns them all. */
 const MAX_CHECKPOINTS = 100;
@@ -104,6 +105,8 @@ export interface LoadedOpenTasks {
   readonly leased: readonly TaskRow[];
   /** Whether a task below the scan cursor was never leased. Only damage causes that. */
   readonly hasSkippedTask: boolean;
+  /** Whether the task below `nextId` is missing, which only damage causes. See `hasLongSettledRun`. */
+  readonly lacksLastTask: boolean;
 }
 
 interface LoaderContext extends SlowLoadContext {
@@ -287,8 +290,8 @@ export class Loader {
   }
 
   /**
-   * Loads topics in one batch. If a topic is already being read, it waits for that read instead of starting another.
-   * With two reads, the older result could end up in memory.
+   * Loads topics in batches. If a topic is already being read, it waits for that read instead of starting another. With
+   * two reads, the older result could end up in memory.
    */
   #shareTopics(names: readonly string[]): Promise<unknown> {
     const ignoreOtherTopics = (error: unknown): void => {
@@ -297,18 +300,34 @@ export class Loader {
     };
     const shared = new Set(names.flatMap((name) => this.#reads.get(name) ?? []));
     const inFlight = [...shared].map((read) => read.catch(ignoreOtherTopics));
-    const unread = names.filter((name) => !this.#reads.has(name));
-    if (unread.length === 0) return Promise.all(inFlight);
+    const batches = this.#batchesOf(names.filter((name) => !this.#reads.has(name)));
+    return allLoaded([...batches.map((batch) => this.#startBatch(batch, batches.length > 1)), ...inFlight]);
+  }
+
+  /**
+   * Splits topics into batches. A tenant can make its reads of a remote store wait for seconds, and a call for another
+   * tenant's topic must not join such a batch (Q10). So while a tenant is active, each parent prefix gets its own.
+   */
+  #batchesOf(names: readonly string[]): readonly (readonly string[])[] {
+    const { store, isTenantActive } = this.#context;
+    if (store.shards > 1 && isTenantActive()) return [...Map.groupBy(names, parentPrefixOf).values()];
+    return names.length === 0 ? [] : [names];
+  }
+
+  /** @param mayYield whether the batch is one of many, which together could block the event loop */
+  #startBatch(names: readonly string[], mayYield: boolean): Promise<void> {
     const refused: string[] = [];
-    const loading = loadIsolated(unread, String, (some) => this.#loadTopics(some, refused))
+    const load = () => loadIsolated(names, String, (some) => this.#loadTopics(some, refused));
+    const turn = mayYield ? this.yieldIfTurnIsLong(names[0]!) : null;
+    const loading = (turn?.then(load) ?? load())
       .then(() => {
         if (refused.length > 0) throw new TopicsUnavailableError(refused, new StoreUnavailableError(TOO_MANY_LOADS));
       })
       .finally(() => {
-        for (const name of unread) this.#reads.delete(name);
+        for (const name of names) this.#reads.delete(name);
       });
-    for (const name of unread) this.#reads.set(name, loading);
-    return Promise.all([loading, ...inFlight]);
+    for (const name of names) this.#reads.set(name, loading);
+    return loading;
   }
 
   /** Reads rows by their keys. It splits large rows into several reads, none larger than the call's limit. */
@@ -456,7 +475,7 @@ export class Loader {
 
   /** Begins to read the open tasks of a topic, if they are few and there is memory for them. */
   #beginLoad(topic: StoredTopic): LoadingTopic {
-    const logs = topic.checkpoints.filter(hasOpenTasks);
+    const logs = topic.checkpoints.filter(needsTaskReads);
     const load: LoadingTopic = { topic, reading: null, open: logs.length === 0 ? NO_OPEN_TASKS : null };
     if (logs.length === 0 || logs.some((log) => pagesOfOpenTasks(log) > KNOBS.quickPages)) return load;
     const bytes = logs.reduce((sum, log) => sum + loadingBytesOf(log), 0);
@@ -565,21 +584,25 @@ export class Loader {
   }
 
   async #readOpen({ checkpoints }: StoredTopic): Promise<OpenTasksByTier> {
-    const logs = checkpoints.filter(hasOpenTasks).map(async (log) => [log.tier, await this.#readOpenOf(log)] as const);
+    const logs = checkpoints
+      .filter(needsTaskReads)
+      .map(async (log) => [log.tier, await this.#readOpenOf(log)] as const);
     return new Map(await Promise.all(logs));
   }
 
   async #readOpenOf(checkpoint: CheckpointRow): Promise<LoadedOpenTasks> {
     const [open, leased] = [new OpenTasks(), [] as TaskRow[]];
-    let hasSkippedTask = false;
+    let [hasSkippedTask, lacksLastTask] = [false, hasLongSettledRun(checkpoint)];
     const visit = (row: TaskRow): void => {
+      if (row.id === checkpoint.nextId - 1) lacksLastTask = false;
+      if (row.id >= checkpoint.scanCursor) return;
       if (isOpen(row)) open.track(null, row, false, UNRECORDED);
       hasSkippedTask ||= isUntouched(row);
       if (row.status === 'leased') leased.push({ ...row, ...NO_CONTENT });
     };
     const hasHeads = this.#context.store.readTaskHeads !== undefined;
     await (hasHeads ? this.#visitHeads(checkpoint, visit) : this.#visitRows(checkpoint, visit));
-    return { open, leased, hasSkippedTask };
+    return { open, leased, hasSkippedTask, lacksLastTask };
   }
 
   /** Visits each row that may be an open task. Each page is a step, as many logs may be loading at once (Q10). */
@@ -618,19 +641,28 @@ export class Loader {
   }
 }
 
-/** Splits the id ranges that contain a log's open tasks into pages. */
+/** Splits the id ranges that contain a log's open tasks into pages. It may add the last task (`hasLongSettledRun`). */
 function* openPagesOf(log: CheckpointRow): Generator<{ from: number; to: number }> {
   for (const range of openRangesOf(log)) {
     for (let { from } = range; from < range.to; from += KNOBS.readAheadTasks)
       yield { from, to: Math.min(range.to, from + KNOBS.readAheadTasks) };
   }
+  if (hasLongSettledRun(log)) yield { from: log.nextId - 1, to: log.nextId };
 }
 
 /**
- * Whether a load must read a log's open tasks. False if damage has left the cursors out of order, because the read
- * could then be endless.
+ * Whether a load must read tasks of a log. False if damage has left the cursors out of order, because the read could
+ * then be endless.
  */
-const hasOpenTasks = (log: CheckpointRow): boolean => log.completionCursor < log.scanCursor && areCursorsInOrder(log);
+const needsTaskReads = (log: CheckpointRow): boolean =>
+  (log.completionCursor < log.scanCursor || hasLongSettledRun(log)) && areCursorsInOrder(log);
+
+/**
+ * Whether many ids after the scan cursor are not counted as ready. Cancelled tasks explain that, but so does a damaged
+ * `nextId`, which would make each walk over the log endless. So the load checks that the log's last task exists.
+ */
+const hasLongSettledRun = ({ scanCursor, nextId, ready }: CheckpointRow): boolean =>
+  nextId - scanCursor - ready > KNOBS.stepRows;
 
 const pagesOfOpenTasks = (log: CheckpointRow): number =>
   openRangesOf(log).reduce((pages, { from, to }) => pages + Math.ceil((to - from) / KNOBS.readAheadTasks), 0);

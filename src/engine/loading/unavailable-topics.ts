@@ -64,3 +64,19 @@ export async function loadIsolated<T>(
     if (failed.size > 0) throw new TopicsUnavailableError(failed, cause);
   }
 }
+
+/**
+ * Waits for all loads, also if some fail.
+ * @throws one TopicsUnavailableError for all unavailable topics, so that the caller need not find them one time-out
+ * after the other. Any other error takes precedence
+ */
+export async function allLoaded(loads: readonly Promise<unknown>[]): Promise<void> {
+  const errors: TopicsUnavailableError[] = [];
+  const collect = (error: unknown): void => {
+    if (!(error instanceof TopicsUnavailableError)) throw error;
+    errors.push(error);
+  };
+  await Promise.all(loads.map((load) => load.catch(collect)));
+  const topics = errors.flatMap((error) => [...error.topics]);
+  if (errors.length > 0) throw new TopicsUnavailableError(topics, errors[0]!.cause as Error);
+}

@@ -1,7 +1,7 @@
 /** Loads the topics that an index names. One unreadable topic must not hold up the others. */
 
 import { KNOBS } from '../../core/knobs.ts';
-import { commonPrefixOf } from '../../core/names.ts';
+import { parentPrefixOf } from '../../core/names.ts';
 import { within } from '../../core/runtime.ts';
 import { StoreDamagedError } from '../../storage/store.ts';
 import { TopicsLoadingError, TopicsUnavailableError } from '../loading/unavailable-topics.ts';
@@ -74,7 +74,7 @@ type UnloadedTopics = ReadonlyMap<string, Promise<boolean>>;
  */
 export async function loadDueTopics(engine: ParkingContext, names: readonly string[]): Promise<UnloadedTopics> {
   if (!engine.env.isTenantActive?.()) return loadTogether(engine, names);
-  const groups = Map.groupBy(names, (name) => commonPrefixOf(name, name));
+  const groups = Map.groupBy(names, parentPrefixOf);
   const unloaded = await Promise.all(groups.values().map((group) => loadBriefly(engine, group)));
   return new Map(unloaded.flatMap((topics) => [...topics]));
 }

@@ -10,9 +10,9 @@ import { isDeepStrictEqual } from 'node:util';
 import { heapBytesOf } from '../../core/json.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import type { Runtime } from '../../core/runtime.ts';
-import { TransferWindow } from '../../core/transfer-window.ts';
 import type { Change, WriteAhead } from '../store.ts';
 import { type Content, contentBytes, type Table, type Task } from '../tables.ts';
+import { TransferWindow } from '../transfer-window.ts';
 import {
   CONTENTS,
   type ContentColumn,

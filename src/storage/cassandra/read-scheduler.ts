@@ -7,11 +7,16 @@
  *
  * While a tenant is active, it also *paces* reads, so that only a few are in flight. A commit makes several trips
  * through the queues of the node and the driver, and waits behind those reads each time.
+ *
+ * A tenant can make its own queue seconds long. So a read that holds a shared resource while it waits, such as rows or
+ * a transfer window, takes its turns in a separate queue (`expedited`).
  */
 import { FairSemaphore } from '../../core/fair-semaphore.ts';
+import { InFlightLimit } from '../../core/in-flight-limit.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import type { Runtime } from '../../core/runtime.ts';
 import { StoreUnavailableError } from '../store.ts';
+import { holdsTransferWindow } from '../transfer-window.ts';
 
 /**
  * A read fails if it has waited longer than this for its turn. Otherwise, during an outage, each read would be sent and
@@ -29,12 +34,14 @@ export class ReadScheduler {
   /** Whether reads are paced. The store sets it to `Environment.isTenantActive`. */
   isPaced = (): boolean => false;
   readonly #slots = new FairSemaphore(KNOBS.concurrentReads);
-  readonly #rows = new FairSemaphore(KNOBS.concurrentRows);
-  readonly #pace = new FairSemaphore(KNOBS.pacedReads);
-  readonly #runtime: Pick<Runtime, 'monotonic' | 'timer'>;
+  readonly #rows: InFlightLimit;
+  readonly #pace: InFlightLimit;
+  readonly #runtime: Pick<Runtime, 'monotonic'>;
 
   constructor(runtime: Pick<Runtime, 'monotonic' | 'timer'>) {
     this.#runtime = runtime;
+    this.#rows = new InFlightLimit(KNOBS.concurrentRows, COUNTS_MS.rows, runtime);
+    this.#pace = new InFlightLimit(KNOBS.pacedReads, COUNTS_MS.pace, runtime);
   }
 
   /**
@@ -50,26 +57,12 @@ export class ReadScheduler {
       if (monotonic() - queuedAt <= MAX_WAIT_MS) return read();
       throw new StoreUnavailableError(`a read has waited for more than ${MAX_WAIT_MS} ms behind other reads`);
     };
-    const inPace = () => (this.isPaced() ? this.#holding(this.#pace, name, 1, COUNTS_MS.pace, send) : send());
-    const inSlot = () => this.#slots.run(name, inPace);
-    return rows > KNOBS.shortReadRows ? this.#holding(this.#rows, name, rows, COUNTS_MS.rows, inSlot) : inSlot();
-  }
-
-  /** Reserves an amount of a semaphore, and runs `work`. Releases the amount when `work` ends, or after `maxMs`. */
-  async #holding<T>(limit: FairSemaphore, name: string, amount: number, maxMs: number, work: () => Promise<T>) {
-    const turn = limit.reserve(name, amount);
-    if (turn !== null) await turn;
-    let held = amount;
-    const release = (): void => {
-      cancelTimer();
-      limit.release(held);
-      held = 0;
-    };
-    const cancelTimer = this.#runtime.timer(maxMs, release);
-    try {
-      return await work();
-    } finally {
-      release();
-    }
+    const inSlot = (queue: string) =>
+      this.#slots.run(queue, () => (this.isPaced() ? this.#pace.run(queue, 1, send) : send()));
+    const queue = holdsTransferWindow() ? expedited(name) : name;
+    return rows > KNOBS.shortReadRows ? this.#rows.run(queue, rows, () => inSlot(expedited(name))) : inSlot(queue);
   }
 }
+
+/** The leading slash selects a branch of the `FairLine` apart from the tenant's other reads. */
+const expedited = (name: string): string => `/${name}`;

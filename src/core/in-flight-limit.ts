@@ -1,0 +1,38 @@
+/**
+ * An in-flight limit bounds the requests that are under way to a database, by their number or their size (Q10). Tenants
+ * take turns. A request counts only for a limited time. Otherwise one silent partition would block all requests until
+ * its time-out.
+ */
+import { FairSemaphore } from './fair-semaphore.ts';
+import type { Runtime } from './runtime.ts';
+
+export class InFlightLimit {
+  readonly #semaphore: FairSemaphore;
+  readonly #countsMs: number;
+  readonly #runtime: Pick<Runtime, 'timer'>;
+
+  /** @param countsMs how long a running request counts against `capacity` */
+  constructor(capacity: number, countsMs: number, runtime: Pick<Runtime, 'timer'>) {
+    this.#semaphore = new FairSemaphore(capacity);
+    this.#countsMs = countsMs;
+    this.#runtime = runtime;
+  }
+
+  /** Runs a request when there is room. @param name the topic or prefix that the request is for */
+  async run<T>(name: string, amount: number, request: () => Promise<T>): Promise<T> {
+    const turn = this.#semaphore.reserve(name, amount);
+    if (turn !== null) await turn;
+    let reserved = amount;
+    const release = (): void => {
+      this.#semaphore.release(reserved);
+      reserved = 0;
+    };
+    const cancelTimer = this.#runtime.timer(this.#countsMs, release);
+    try {
+      return await request();
+    } finally {
+      cancelTimer();
+      release();
+    }
+  }
+}
