@@ -20,13 +20,20 @@ import type { CheckedLease } from '../api/validate.ts';
 import { MAX_PAYLOAD_BYTES } from '../core/bounds.ts';
 import { QueueError } from '../core/errors.ts';
 import { KNOBS } from '../core/knobs.ts';
-import { FencedError, type Store, StoreDamagedError, StoreUnavailableError } from '../storage/store.ts';
+import {
+  FencedError,
+  type Store,
+  StoreDamagedError,
+  StoreUnavailableError,
+  TaskIdsTakenError,
+} from '../storage/store.ts';
 import { shardOfRow, type Table } from '../storage/tables.ts';
 import { watchForJump } from './clock-jump.ts';
 import { Counters } from './counters.ts';
 import { DerivedState } from './derived-state.ts';
 import { Activity } from './history/activity.ts';
 import { Backpressure } from './loading/backpressure.ts';
+import { quarantineOutdated } from './loading/damaged-topics.ts';
 import { Loader } from './loading/loader.ts';
 import { assertRoom, TopicsLoadingError, TopicsUnavailableError } from './loading/unavailable-topics.ts';
 import { WorkingSet } from './loading/working-set.ts';
@@ -564,6 +571,7 @@ export class Engine {
   }
 
   #onRolledBack(error: unknown, wasLate: boolean): void {
+    if (error instanceof TaskIdsTakenError) quarantineOutdated(this.state, error);
     if (error instanceof FencedError) this.stop();
     // Evicts after a refused commit too. Otherwise the topics that failing calls load would fill the heap (Q10).
     else if (this.commits.inFlight === 0) this.state.residents.evict(null, false, KNOBS.stepRows);

@@ -287,6 +287,20 @@ export class PartitionUnavailableError extends StoreUnavailableError {}
 /** The replicas of a partition did not answer a read in time. So each further attempt may take seconds to fail. */
 export class PartitionTimeoutError extends PartitionUnavailableError {}
 
+/**
+ * A commit was refused, because the ids of some new tasks are in use already. So the checkpoints of these topics are
+ * outdated or lost. Only SQLite detects that.
+ */
+export class TaskIdsTakenError extends StoreUnavailableError {
+  readonly topics: ReadonlySet<string>;
+
+  constructor(topics: ReadonlySet<string>, cause: unknown) {
+    // Names no topic, because the callers of all tenants in the commit get this message.
+    super('a damaged topic has failed the commit; nothing was written', { cause });
+    this.topics = topics;
+  }
+}
+
 /** A backup or a restore failed to read or write a file other than the store's own. */
 export class FileUnavailableError extends StoreUnavailableError {
   readonly path: string;

@@ -2,7 +2,7 @@
  * A read fails if one of its rows is damaged, such as a task whose large payload is gone. This file finds the topics
  * with such rows. Lease calls and services quarantine those topics, to avoid failing at the same row for ever.
  */
-import { StoreDamagedError } from '../../storage/store.ts';
+import { StoreDamagedError, type TaskIdsTakenError } from '../../storage/store.ts';
 import { damageError, type State } from '../state/state.ts';
 
 class TopicsDamagedError extends StoreDamagedError {
@@ -46,6 +46,14 @@ export function quarantineDamaged(state: State, error: unknown): boolean {
   const topics = [...faults.keys()].flatMap((name) => state.topics.get(name) ?? []);
   for (const topic of topics) if (topic.isServed) state.quarantine(topic, faults.get(topic.name)!);
   return topics.some(({ damage }) => damage !== null);
+}
+
+/** Quarantines the topics whose checkpoints are outdated. Otherwise each of their new tasks would fail a commit. */
+export function quarantineOutdated(state: State, { topics }: TaskIdsTakenError): void {
+  for (const name of topics) {
+    const topic = state.topics.get(name);
+    if (topic?.isServed) state.quarantine(topic, 'a task already has the next id of its checkpoint');
+  }
 }
 
 /** Rethrows an error. If it names a damaged topic, throws `topic-damaged` instead, with the topic and the remedy. */

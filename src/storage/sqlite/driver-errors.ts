@@ -40,6 +40,8 @@ export const isBusy = (error: unknown): boolean => {
 export const isDiskError = (error: unknown): boolean =>
   isKind(sqliteCode(error) ?? '', ['SQLITE_FULL', 'SQLITE_IOERR']);
 
+export const isConstraintError = (error: unknown): boolean => isKind(sqliteCode(error) ?? '', ['SQLITE_CONSTRAINT']);
+
 /** Whether an fsync failed. The transaction may be on the disk nevertheless. */
 export const isUnconfirmed = (error: unknown): boolean => sqliteCode(error) === 'SQLITE_IOERR_FSYNC';
 

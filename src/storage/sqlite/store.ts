@@ -16,12 +16,13 @@ import {
   pageOf,
   type StoreFile,
   StoreUnavailableError,
+  TaskIdsTakenError,
   type TrimmedRange,
   type WriteAhead,
 } from '../store.ts';
 import { type ContentRow, type KeyOf, type Rows, TABLES, type Table } from '../tables.ts';
 import { BulkDeletes } from './bulk-deletes.ts';
-import { isDamage, isDiskError, isUnconfirmed, sqliteCode, storeError } from './driver-errors.ts';
+import { isConstraintError, isDamage, isDiskError, isUnconfirmed, sqliteCode, storeError } from './driver-errors.ts';
 import { SCHEMA } from './file-format.ts';
 import { FileGuard, type GuardLog } from './file-guard.ts';
 import { CheckpointIndexes } from './indexes.ts';
@@ -295,8 +296,21 @@ export class SqliteStore implements AuditableStore, Writes {
 
   commit(changes: readonly Change[], trimmed: readonly TrimmedRange[], onRefused?: () => void): Promise<void> {
     return this.#guarded(() => {
-      if (changes.length > 0 || trimmed.length > 0) this.#write(changes as unknown as readonly RowChange[], trimmed);
+      if (changes.length === 0 && trimmed.length === 0) return;
+      try {
+        this.#write(changes as unknown as readonly RowChange[], trimmed);
+      } catch (error) {
+        throw isConstraintError(error) ? this.#explainCollision(changes, error) : error;
+      }
     }, onRefused);
+  }
+
+  /** Rolls back a commit whose insert has failed. @returns a TaskIdsTakenError if a task was the cause, else `error` */
+  #explainCollision(changes: readonly Change[], error: unknown): unknown {
+    this.#rollBack();
+    const inserted = changes.flatMap((change) => (change.table === 'task' && !change.before ? change.after! : []));
+    const topics = new Set(inserted.filter((row) => this.#tables.task.find(row) !== null).map(({ topic }) => topic));
+    return topics.size > 0 ? new TaskIdsTakenError(topics, error) : error;
   }
 
   #write(all: readonly RowChange[], trimmed: readonly TrimmedRange[]): void {

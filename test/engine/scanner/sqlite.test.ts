@@ -45,3 +45,17 @@ test.each(['checkpoint_active', 'checkpoint_timer'])('a write that misses a row 
   await queue.reschedule('t', id!, { delayMs: 0 });
   expect(await queue.lease()).toMatchObject([{ payload: 1 }]);
 });
+
+test('an outdated checkpoint fails one commit, and quarantines its topic', async () => {
+  const path = tempFile();
+  const open = () => openQueue({ store: `sqlite:${path}`, log: silentLogger });
+  const first = await open();
+  await first.enqueue('old', [{ payload: 1 }, { payload: 2 }]);
+  await first.stop();
+  new Database(path).exec('UPDATE checkpoint SET next_id = 1, ready = 1, bytes = bytes / 2').close();
+  const queue = await open();
+  onTestFinished(() => queue.stop());
+  await expect(queue.enqueue('old', { payload: 3 })).rejects.toMatchObject({ code: 'store-unavailable' });
+  const results = await Promise.allSettled(['old', 'other'].map((topic) => queue.enqueue(topic, { payload: 4 })));
+  expect(results).toMatchObject([{ reason: { code: 'topic-damaged' } }, { status: 'fulfilled' }]);
+});
