@@ -201,3 +201,20 @@ test("a call does not wait for another tenant's topics that began to load togeth
     await mixed;
   });
 });
+
+test('many small calls for new topics queue a bounded number of reads', () => {
+  setKnobs({ concurrentReads: 8 });
+  return inCluster(
+    { servers: 1, shards: 2, topicBytes: 0, budgets: { cacheBytes: 0, spareTopics: 0 } },
+    async ({ queue }) => {
+      const { run } = ReadScheduler.prototype;
+      let [queued, most] = [0, 0];
+      vi.spyOn(ReadScheduler.prototype, 'run').mockImplementation(function (this: ReadScheduler, ...args) {
+        most = Math.max(most, ++queued);
+        return run.apply(this, args).finally(() => queued--);
+      });
+      await Promise.all(namesOf('t/', 200).map((stem) => queue.enqueue(`${stem}/a/b/c/d`, { payload: 1 })));
+      expect(most).toBeLessThan(50);
+    },
+  );
+});

@@ -8,6 +8,7 @@
 import { pMapIterable } from 'p-map';
 import { pause, within } from '../../api/environment.ts';
 import { QueueError } from '../../core/errors.ts';
+import { InFlightLimit } from '../../core/in-flight-limit.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { parentPrefixOf } from '../../core/names.ts';
 import {
@@ -39,7 +40,7 @@ import {
 } from '../state/cache-miss.ts';
 import { areCursorsInOrder } from '../state/invariants.ts';
 import { OpenTasks, openRangesOf } from '../state/open-tasks.ts';
-import type { Prefix } from '../state/prefixes.ts';
+import { type Prefix, prefixesOf } from '../state/prefixes.ts';
 import { ReadBudget, reserve, withReserved } from '../state/read-budget.ts';
 import type { Owns } from '../state/row-cache.ts';
 import type { State } from '../state/state.ts';
@@ -64,6 +65,9 @@ const LOADING_TOPIC_BYTES = 8 * 1024;
 const LOADING_LOG_BYTES = 4 * 1024;
 
 const TOO_MANY_LOADS = 'failed to load a topic: too many topics with many leases or retries are loading already';
+
+/** The capacity of `Loader.#batchReads`, as a multiple of `KNOBS.concurrentReads`, and how long a batch counts. */
+const BATCH_READS = { perSlot: 4, countsMs: 1_000 };
 
 const PAGE_RETRY_MS = 500;
 
@@ -127,12 +131,18 @@ export class Loader {
   /** The reads in flight, by topic name or log. */
   readonly #reads = new Map<string | Log, Promise<void>>();
   readonly #window: TransferWindow;
+  /**
+   * Limits the reads that all batches of topics have queued at a remote store. Each takes about 6 KB, and small calls
+   * reserve nothing in the read budget.
+   */
+  readonly #batchReads: InFlightLimit;
   readonly budget = new ReadBudget();
   readonly slowLoads: SlowLoads;
 
   constructor(context: LoaderContext) {
     this.#context = context;
     this.#window = new TransferWindow(context.timer);
+    this.#batchReads = new InFlightLimit(BATCH_READS.perSlot * KNOBS.concurrentReads, BATCH_READS.countsMs, context);
     this.slowLoads = new SlowLoads(context);
   }
 
@@ -301,7 +311,7 @@ export class Loader {
     const shared = new Set(names.flatMap((name) => this.#reads.get(name) ?? []));
     const inFlight = [...shared].map((read) => read.catch(ignoreOtherTopics));
     const batches = this.#batchesOf(names.filter((name) => !this.#reads.has(name)));
-    return allLoaded([...batches.map((batch) => this.#startBatch(batch, batches.length > 1)), ...inFlight]);
+    return allLoaded([...batches.map((batch) => this.#startBatch(batch)), ...inFlight]);
   }
 
   /**
@@ -314,12 +324,11 @@ export class Loader {
     return names.length === 0 ? [] : [names];
   }
 
-  /** @param mayYield whether the batch is one of many, which together could block the event loop */
-  #startBatch(names: readonly string[], mayYield: boolean): Promise<void> {
+  #startBatch(names: readonly string[]): Promise<void> {
     const refused: string[] = [];
     const load = () => loadIsolated(names, String, (some) => this.#loadTopics(some, refused));
-    const turn = mayYield ? this.yieldIfTurnIsLong(names[0]!) : null;
-    const loading = (turn?.then(load) ?? load())
+    const reads = Math.min(KNOBS.prefixesPerStep, names.length * (1 + prefixesOf(names[0]!).length));
+    const loading = (this.#context.store.shards > 1 ? this.#batchReads.run(names[0]!, reads, load) : load())
       .then(() => {
         if (refused.length > 0) throw new TopicsUnavailableError(refused, new StoreUnavailableError(TOO_MANY_LOADS));
       })

@@ -72,11 +72,11 @@ export async function loadIsolated<T>(
  */
 export async function allLoaded(loads: readonly Promise<unknown>[]): Promise<void> {
   const errors: TopicsUnavailableError[] = [];
-  const collect = (error: unknown): void => {
-    if (!(error instanceof TopicsUnavailableError)) throw error;
-    errors.push(error);
-  };
-  await Promise.all(loads.map((load) => load.catch(collect)));
+  for (const outcome of await Promise.allSettled(loads)) {
+    if (outcome.status === 'fulfilled') continue;
+    if (!(outcome.reason instanceof TopicsUnavailableError)) throw outcome.reason;
+    errors.push(outcome.reason);
+  }
   const topics = errors.flatMap((error) => [...error.topics]);
   if (errors.length > 0) throw new TopicsUnavailableError(topics, errors[0]!.cause as Error);
 }
