@@ -104,6 +104,7 @@ function expireStep(
   }
   forAll(due, (row) => handleDeadline(engine, log, row, now));
   if (to < blockEnd()) return { ...start, from: to, earliest };
-  if (expiries.timeOf(block) === start.dueAt) expiries.finish(block, earliest, engine.state.undo);
+  if (expiries.timeOf(block) === start.dueAt)
+    expiries.finish(block, earliest, blockOf(log.scanCursor), engine.state.undo);
   return null;
 }

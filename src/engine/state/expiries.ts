@@ -41,16 +41,22 @@ export class Expiries extends Deadlines {
    * @param first the block of the scan cursor. Earlier blocks need no read
    */
   nextBlock(now: number, first: number): number | undefined {
-    if (this.unread !== null) return Math.min(Math.max(this.unread.from, first), this.unread.to - 1);
+    if (this.unread !== null) return firstOf(this.unread, first);
     if (!this.hasPending) this.#pending = this.due(now).toSorted((a, b) => this.timeOf(b) - this.timeOf(a) || b - a);
     return this.#pending.pop();
   }
 
-  /** Records the result of reading the block that `nextBlock` has returned. @param earliest Infinity: no task expires */
-  finish(block: number, earliest: number, undo: UndoLog): void {
+  /**
+   * Records the result of reading a block.
+   * @param earliest Infinity: no task of the block expires
+   * @param first see `nextBlock`. A rollback may have lowered it since
+   */
+  finish(block: number, earliest: number, first: number, undo: UndoLog): void {
     this.set(block, earliest === Number.POSITIVE_INFINITY ? undefined : earliest, undo);
     const { unread } = this;
-    if (unread === null || block < unread.from || block >= unread.to) return;
+    if (unread === null || block !== firstOf(unread, first)) return;
     undo.set(this as Expiries, 'unread', block + 1 < unread.to ? { ...unread, from: block + 1 } : null);
   }
 }
+
+const firstOf = ({ from, to }: UnreadBlocks, first: number): number => Math.min(Math.max(from, first), to - 1);
