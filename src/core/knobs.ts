@@ -32,8 +32,8 @@ export const KNOBS = {
    * limit saves memory, because loading a topic reads all such rows, and one call can load a thousand topics.
    */
   retriesInPlace: 2_000,
-  /** The maximum number of timers that fire in one turn of the event loop. */
-  timersPerTurn: 1_000,
+  /** The maximum number of timers that fire in one turn of the event loop. One can take 0.4 ms, with many feeds. */
+  timersPerTurn: 200,
   /** A timer queue is rebuilt when its cancelled timers outnumber the live ones by this many. */
   cancelledTimers: 1_000,
   /** After a handover, the engine checks this many resident topics for eviction in each turn of the event loop. */
@@ -179,9 +179,9 @@ export const KNOBS = {
   searchSteps: 8,
   /**
    * The table `round` caches where each search for parked topics has stopped. In each shard, it is a hash table with
-   * `roundSets` buckets of `roundsPerSet` rows.
+   * `roundSets` buckets of `roundsPerSet` rows. On Cassandra, these rows form one partition of up to about 30 MB.
    */
-  roundSets: 1_000,
+  roundSets: 32_749,
   roundsPerSet: 8,
   /** While a search for parked topics finds none, it stores its index position once in this many reads. */
   stepsPerPosition: 8,

@@ -1,6 +1,7 @@
 /** The rounds of the feeder reach each parked topic (Q8), and keep workers busy. */
 import { expect, test, vi } from 'vitest';
 import { pause } from '../../src/core/runtime.ts';
+import { Loader } from '../../src/engine/loading/loader.ts';
 import { LeaseWaiters } from '../../src/engine/scheduling/lease-waiters.ts';
 import { setKnobs } from '../simulation/world/knobs.ts';
 import { ackAll } from '../support/queue.ts';
@@ -256,4 +257,29 @@ test('a woken call whose read hangs does not keep other calls from the cached ta
   await server.pass(500);
   expect(queue.status().leased).toBe(1);
   expect(await second).toMatchObject([{ priority: 1 }]);
+});
+
+test('a ready topic gets a turn from a worker whose prefixes change with each call', async () => {
+  const server = await started();
+  await fill(server.queue, namesOf('big/', 600), 3);
+  const queue = await restart(server, { topicBytes: 100_000 });
+  await work(queue, 1, { topics: ['small/*'] });
+  await fill(queue, ['small/new']);
+  const served: string[] = [];
+  for (const other of namesOf('other/', 20))
+    served.push(...(await work(queue, 1, { topics: ['big/*', 'small/*', `${other}/*`] })));
+  expect(served).toContain('small/new');
+});
+
+test('a lease passes many queued topics that are no longer leasable with few loads', async () => {
+  const server = await started();
+  const stems = namesOf('t/', 5);
+  for (const stem of stems) await fill(server.queue, namesOf(`${stem}/`, 100), 2);
+  const queue = await restart(server);
+  const topics = stems.map((stem) => `${stem}/*`);
+  for (const prefix of topics) await work(queue, 1, { topics: [prefix] });
+  await queue.configure('t/*', { paused: true });
+  const loads = vi.spyOn(Loader.prototype, 'load');
+  expect(await queue.lease({ topics })).toEqual([]);
+  expect(loads.mock.calls.length).toBeLessThan(60);
 });

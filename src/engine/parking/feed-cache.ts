@@ -2,17 +2,18 @@
  * The feed cache holds the recently used feeds (`prefix-feed.ts`). It also limits their concurrent steps (reads of the
  * active index).
  *
- * One lease call can need a thousand feeds. So each API key gets only a share of the cache and of the concurrent steps
- * (Q10). A feed counts towards the key whose call created it.
+ * One lease call can need a thousand feeds. So each API key gets only a share of the cache, of the pins and of the
+ * concurrent steps (Q10). A feed counts towards the key whose call created it.
  *
- * A lease call *pins* its feeds while it searches. Without pins, concurrent calls could evict each other's finished
- * feeds, and none would ever have all its feeds at once.
+ * A lease call *pins* its feeds while it searches, and eviction takes such feeds last. Without pins, concurrent calls
+ * could evict each other's finished feeds, and none would ever have all its feeds at once.
  */
 import { TIERS } from '../../core/bounds.ts';
 import { QueueError } from '../../core/errors.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { Semaphore } from '../../core/semaphore.ts';
 import { MAX_TOPIC_BYTES } from '../state/memory-budget.ts';
+import { type Linked, LinkedList } from '../util/linked-list.ts';
 import { PrefixIndex } from '../util/prefix-index.ts';
 import type { Feed } from './prefix-feed.ts';
 
@@ -25,45 +26,67 @@ const CONCURRENT_STEPS = { all: 4, ofKey: 2 };
 const NAMES = { bytes: 660, share: 1 / 4 };
 /** The estimated memory of a feed without names: a fixed part, and the position of its scan in each shard. */
 const EMPTY_FEED_BYTES = { base: 1_500, shard: 100 };
-/** The share of the capacity that pins protect from eviction. The oldest pins come first. */
-const PINNED_SHARE = 1 / 2;
-/** The cache recounts the sizes of its feeds when they may have grown by this share of its capacity. */
-const RECOUNT_SHARE = 1 / 16;
+/** The most feeds in the cache, however large the heap is. A handover or a change of settings visits them all. */
+const MAX_FEEDS = 20_000;
+/** The share of the cache that the feeds of searching calls may fill: in all, and for one API key. */
+const PINNED_SHARE = { all: 1 / 2, ofKey: 1 / 4 };
 
-/** One API key's share of the concurrent index reads (`steps`) and of the cache. */
+/** The part of the cache that belongs to one API key, or to the calls without a key. */
 interface KeyShare {
-  readonly key: string;
+  readonly key: string | undefined;
   readonly steps: Semaphore;
+  /** The key's feeds that are not reading, the least recently used first. */
+  readonly order: LinkedList<KeyNode>;
+  /** The total size of the feeds in `order`. */
+  size: number;
   /** The number of the key's feeds in the cache. */
   feeds: number;
 }
 
+interface KeyNode extends Linked<KeyNode> {
+  readonly feed: Feed;
+}
+
+interface Entry extends Linked<Entry> {
+  readonly feed: Feed;
+  readonly share: KeyShare;
+  readonly keyNode: KeyNode;
+  /** The feed's part of the total size. 0: the feed is evicted, or it reads the index. */
+  size: number;
+  /** When the feed was last used, as a value of `#uses`. */
+  usedAt: number;
+  /** The feed refers to its pin, and not the reverse, so that a call keeps no evicted feed in memory. */
+  pin: { isActive: boolean } | null;
+}
+
 export class FeedCache {
   readonly #feeds = new Map<string, Feed>();
+  /** An evicted feed keeps its entry, because it may still be reading. */
+  readonly #entries = new WeakMap<Feed, Entry>();
   readonly #byPrefix = new PrefixIndex<Feed>();
   /** The feeds removed from `#byPrefix` until their index read ends, so that topic changes skip them. */
   readonly #detached = new Set<Feed>();
-  readonly #byKey = new Map<string, KeyShare>();
-  /** The API key that each feed counts towards. An evicted feed keeps its entry, because it may still be reading. */
-  readonly #shareOf = new WeakMap<Feed, KeyShare>();
-  readonly #steps = new Semaphore(CONCURRENT_STEPS.all);
-  /** When each feed was last used, as a value of `#uses`. */
-  readonly #usedAt = new WeakMap<Feed, number>();
+  readonly #byKey = new Map<string | undefined, KeyShare>();
+  /** The feeds that are not reading, the least recently used first. `checkRoom` limits the number of the others. */
+  readonly #order = new LinkedList<Entry>();
+  /** The total size of the feeds in `#order`, in topic names. */
+  #size = 0;
+  /** The API key whose share was last seen to take over half of the cache. */
+  #largest: KeyShare | null = null;
   #uses = 0;
-  /** The number of calls that have pinned each feed, the oldest pin first. */
-  readonly #pins = new Map<Feed, number>();
+  /** The number of feeds that searching calls have pinned: in all, and by the API key of the call. */
+  readonly #pinned = { all: 0, byKey: new Map<string | undefined, number>() };
+  readonly #steps = new Semaphore(CONCURRENT_STEPS.all);
   /** The capacity, in topic names. Names need their own budget, because feeds keep those of evicted topics. */
   readonly #capacity: number;
   /** The least size of a feed, in topic names. */
   readonly #emptySize: number;
-  /** An upper bound for the number of names that were added since `makeRoom` last added up the feeds' sizes. */
-  #growth = 0;
 
   /** @param topicBytes the budget for resident topics */
   constructor(topicBytes: number, shards: number) {
     this.#capacity = Math.max(KNOBS.feedNames, (Math.min(topicBytes, MAX_TOPIC_BYTES) * NAMES.share) / NAMES.bytes);
-    const emptyBytes = EMPTY_FEED_BYTES.base + shards * EMPTY_FEED_BYTES.shard;
-    this.#emptySize = Math.min(emptyBytes / NAMES.bytes, this.#capacity / KNOBS.selections);
+    const fitting = (this.#capacity * NAMES.bytes) / (EMPTY_FEED_BYTES.base + shards * EMPTY_FEED_BYTES.shard);
+    this.#emptySize = this.#capacity / Math.max(KNOBS.selections, Math.min(fitting, MAX_FEEDS));
   }
 
   all(): Iterable<Feed> {
@@ -78,14 +101,9 @@ export class FeedCache {
   of(topic: string): readonly Feed[] {
     const feeds = [...this.#byPrefix.of(topic)];
     if (feeds.length <= KNOBS.feedsPerTopic) return feeds;
-    // Evicts from the API keys with the most feeds. Each key keeps `TIERS` feeds, because a lease by priority needs one
-    // for each tier.
-    const surplus = this.#oldestFirst(feeds, () => 1)
-      .filter(({ ofKey }) => ofKey > TIERS)
-      .sort((a, b) => b.ofKey - a.ofKey);
-    for (const { feed } of surplus.slice(0, feeds.length - KNOBS.feedsPerTopic)) {
-      if (feed.stepping === null) this.#evict(feed);
-      else this.#detach(feed);
+    for (const entry of this.#surplusOf(feeds).slice(0, feeds.length - KNOBS.feedsPerTopic)) {
+      if (entry.feed.stepping === null) this.#evict(entry);
+      else this.#detach(entry.feed);
     }
     return [...this.#byPrefix.of(topic)];
   }
@@ -93,50 +111,48 @@ export class FeedCache {
   /** Returns the feed with a name, and creates it if necessary. @param key the id of the caller's API key */
   get(name: string, key: string | undefined, create: () => Feed): Feed {
     const feed = this.#feeds.get(name) ?? this.#add(create(), key);
-    this.#usedAt.set(feed, ++this.#uses);
+    const entry = this.#entries.get(feed)!;
+    entry.usedAt = ++this.#uses;
+    if (feed.stepping === null) this.#enlist(entry);
     return feed;
   }
 
-  pin(feed: Feed): void {
-    this.#pins.set(feed, (this.#pins.get(feed) ?? 0) + 1);
-  }
-
-  unpin(feed: Feed): void {
-    const pins = this.#pins.get(feed)!;
-    if (pins > 1) this.#pins.set(feed, pins - 1);
-    else this.#pins.delete(feed);
-  }
-
   /**
-   * Evicts feeds until their topic names fit the capacity (Q10). It ignores feeds that read the index or wait to read
-   * it, because `checkRoom` limits their number.
-   * @param growth an upper bound for the number of names that the caller adds
+   * Pins the feeds of a call, unless other calls have used up the share for pins.
+   * @param key the id of the caller's API key
+   * @returns a function that ends the pin. Call it once
    */
-  makeRoom(growth: number): void {
-    this.#growth += growth;
-    if (this.#growth < this.#capacity * RECOUNT_SHARE) return;
-    this.#growth = 0;
-    const idle = [...this.#feeds.values()].filter(({ stepping }) => stepping === null);
-    let excess = idle.reduce((sum, feed) => sum + this.sizeOf(feed), -this.#capacity);
-    if (excess <= 0) return;
-    const pinned = this.#protectedByPins();
-    const oldestFirst = this.#oldestFirst(idle, this.sizeOf).filter(({ feed }) => !pinned.has(feed));
-    // First evicts the feeds of an API key that holds over half of the cache, so that it cannot push out other feeds.
-    const overShare = oldestFirst.filter(({ feed, ofKey }) => this.#shareOf.has(feed) && ofKey > this.#capacity / 2);
-    for (const { feed } of new Set([...overShare, ...oldestFirst])) {
-      if (excess <= 0) return;
-      excess -= this.sizeOf(feed);
-      this.#evict(feed);
+  pin(feeds: readonly Feed[], key: string | undefined): () => void {
+    const fitting = this.#capacity / this.#emptySize;
+    const hasRoom =
+      this.#pinned.all < fitting * PINNED_SHARE.all &&
+      (this.#pinned.byKey.get(key) ?? 0) < fitting * PINNED_SHARE.ofKey;
+    const [pin, count] = [{ isActive: true }, hasRoom ? feeds.length : 0];
+    for (let at = 0; at < count; at++) {
+      const entry = this.#entries.get(feeds[at]!)!;
+      if (!entry.pin?.isActive) entry.pin = pin;
     }
+    this.#countPinned(key, count);
+    return () => {
+      pin.isActive = false;
+      this.#countPinned(key, -count);
+    };
   }
 
-  /** A feed's size, in topic names. */
-  readonly sizeOf = ({ line, newcomers }: Feed): number => Math.max(line.size + newcomers.size, this.#emptySize);
+  /** Call it after adding names to a feed. It may evict feeds. */
+  onGrown(feed: Feed): void {
+    const entry = this.#entries.get(feed)!;
+    if (entry.size === 0) return;
+    this.#resize(entry, this.#sizeOf(feed));
+    this.#makeRoom(entry);
+  }
 
   /** Runs a feed's index read within the concurrency limits of its API key and of the server. */
   run(feed: Feed, step: () => Promise<void>): Promise<void> {
+    const entry = this.#entries.get(feed)!;
+    this.#delist(entry);
     const run = () => this.#steps.run(step);
-    return this.#shareOf.get(feed)?.steps.run(run) ?? run();
+    return entry.share.key === undefined ? run() : entry.share.steps.run(run);
   }
 
   /** Call it as soon as a feed's index read has ended. A detached feed may have missed topics, so it scans again. */
@@ -145,7 +161,7 @@ export class FeedCache {
       this.#byPrefix.add(feed.prefix, feed);
       feed.invalidateAll();
     }
-    this.makeRoom(this.sizeOf(feed));
+    if (this.#feeds.get(feed.name) === feed) this.#enlist(this.#entries.get(feed)!);
   }
 
   /**
@@ -162,44 +178,83 @@ export class FeedCache {
     );
   }
 
-  #protectedByPins(): ReadonlySet<Feed> {
-    const feeds = new Set<Feed>();
-    let room = this.#capacity * PINNED_SHARE;
-    for (const feed of this.#pins.keys()) {
-      room -= this.sizeOf(feed);
-      if (room < 0) break;
-      feeds.add(feed);
-    }
-    return feeds;
-  }
-
   #add(feed: Feed, key: string | undefined): Feed {
-    this.makeRoom(this.sizeOf(feed));
+    const share = this.#byKey.getOrInsertComputed(key, newShare);
+    share.feeds++;
+    const keyNode = { feed, older: null, newer: null };
+    this.#entries.set(feed, { feed, share, keyNode, size: 0, usedAt: 0, pin: null, older: null, newer: null });
     this.#feeds.set(feed.name, feed);
     this.#byPrefix.add(feed.prefix, feed);
-    if (key === undefined) return feed;
-    const share = this.#byKey.get(key) ?? { key, feeds: 0, steps: new Semaphore(CONCURRENT_STEPS.ofKey) };
-    share.feeds++;
-    this.#byKey.set(key, share);
-    this.#shareOf.set(feed, share);
     return feed;
   }
 
+  /** Counts a feed that is not reading, as the most recently used one. */
+  #enlist(entry: Entry): void {
+    this.#moveToBack(entry);
+    this.#resize(entry, this.#sizeOf(entry.feed));
+    this.#makeRoom(entry);
+  }
+
+  #moveToBack(entry: Entry): void {
+    this.#order.push(entry);
+    entry.share.order.push(entry.keyNode);
+  }
+
+  #delist(entry: Entry): void {
+    this.#order.delete(entry);
+    entry.share.order.delete(entry.keyNode);
+    this.#resize(entry, 0);
+  }
+
+  #sizeOf({ line, newcomers }: Feed): number {
+    return Math.max(line.size + newcomers.size, this.#emptySize);
+  }
+
+  #resize(entry: Entry, size: number): void {
+    const { share } = entry;
+    share.size += size - entry.size;
+    this.#size += size - entry.size;
+    entry.size = size;
+    if (share.key !== undefined && share.size > this.#capacity / 2) this.#largest = share;
+    else if (this.#largest === share) this.#largest = null;
+  }
+
   /**
-   * Sorts feeds, the least recently used first. Each feed's `ofKey` is the total size of that feed and of the more
-   * recently used feeds of the same API key.
+   * Evicts the least recently used feeds until the rest fit (Q10). It begins with an API key that holds over half of
+   * the cache, so that this key cannot push out other feeds. Pinned feeds move to the back instead, until they have had
+   * their share of the cache.
+   * @param kept a feed that the caller still needs
    */
-  #oldestFirst(feeds: readonly Feed[], sizeOf: (feed: Feed) => number): { feed: Feed; ofKey: number }[] {
-    const sizes = new Map<KeyShare | undefined, number>();
-    const withSize = (feed: Feed) => {
-      const share = this.#shareOf.get(feed);
-      sizes.set(share, (sizes.get(share) ?? 0) + sizeOf(feed));
-      return { feed, ofKey: sizes.get(share)! };
-    };
-    return feeds
-      .toSorted((a, b) => this.#usedAt.get(b)! - this.#usedAt.get(a)!)
-      .map(withSize)
-      .reverse();
+  #makeRoom(kept: Entry): void {
+    let pinnedRoom = this.#capacity * PINNED_SHARE.all;
+    while (this.#size > this.#capacity) {
+      const ofLargest = this.#largest?.order.oldest?.feed;
+      const entry = ofLargest && ofLargest !== kept.feed ? this.#entries.get(ofLargest)! : this.#order.oldest!;
+      if (entry === kept && entry.newer === null) return;
+      const isProtected = entry.pin?.isActive && entry.size <= pinnedRoom;
+      if (isProtected) pinnedRoom -= entry.size;
+      if (isProtected || entry === kept) this.#moveToBack(entry);
+      else this.#evict(entry);
+    }
+  }
+
+  /**
+   * Returns the feeds that `of` may evict: first those of the API keys with the most feeds, the least recently used
+   * first. Each key keeps `TIERS` feeds, because a lease by priority needs one for each tier.
+   */
+  #surplusOf(feeds: readonly Feed[]): readonly Entry[] {
+    const newestFirst = feeds.map((feed) => this.#entries.get(feed)!).sort((a, b) => b.usedAt - a.usedAt);
+    const ofKeys = Map.groupBy(newestFirst, ({ share }) => share).values();
+    const ranked = ofKeys.flatMap((entries) => entries.slice(TIERS).map((entry, rank) => ({ entry, rank })));
+    return [...ranked].sort((a, b) => b.rank - a.rank || a.entry.usedAt - b.entry.usedAt).map(({ entry }) => entry);
+  }
+
+  #countPinned(key: string | undefined, by: number): void {
+    const { byKey } = this.#pinned;
+    const count = (byKey.get(key) ?? 0) + by;
+    if (count === 0) byKey.delete(key);
+    else byKey.set(key, count);
+    this.#pinned.all += by;
   }
 
   #detach(feed: Feed): void {
@@ -207,10 +262,19 @@ export class FeedCache {
     this.#detached.add(feed);
   }
 
-  #evict(feed: Feed): void {
+  #evict(entry: Entry): void {
+    const { feed, share } = entry;
+    this.#delist(entry);
     this.#feeds.delete(feed.name);
     this.#byPrefix.delete(feed.prefix, feed);
-    const share = this.#shareOf.get(feed);
-    if (share !== undefined && --share.feeds === 0) this.#byKey.delete(share.key);
+    if (--share.feeds === 0) this.#byKey.delete(share.key);
   }
 }
+
+const newShare = (key: string | undefined): KeyShare => ({
+  key,
+  steps: new Semaphore(CONCURRENT_STEPS.ofKey),
+  order: new LinkedList(),
+  size: 0,
+  feeds: 0,
+});

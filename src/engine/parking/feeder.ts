@@ -14,18 +14,18 @@ import type { CheckedLease } from '../../api/validate.ts';
 import { ALL_TIERS, TIERS } from '../../core/bounds.ts';
 import { QueueError } from '../../core/errors.ts';
 import { KNOBS } from '../../core/knobs.ts';
-import { fnv1a, shardOf } from '../../core/message-keys.ts';
+import { shardOf } from '../../core/message-keys.ts';
 import { tierBits } from '../../core/priority.ts';
 import { isPrefetchOnly } from '../../core/quota.ts';
 import { pause } from '../../core/runtime.ts';
 import type { Waiter } from '../scheduling/lease-waiters.ts';
-import { allowsPrefetch, type Selection } from '../scheduling/ready-topics.ts';
+import type { Selection } from '../scheduling/ready-topics.ts';
 import { TimerQueue } from '../scheduling/timer-queue.ts';
-import { CacheMiss, forAll } from '../state/cache-miss.ts';
+import { forAll } from '../state/cache-miss.ts';
 import type { Log, Topic } from '../state/topic.ts';
 import { FeedCache } from './feed-cache.ts';
 import type { ParkingContext } from './parking-context.ts';
-import { Feed } from './prefix-feed.ts';
+import { Feed, isUsableBy } from './prefix-feed.ts';
 
 /** The delay before waiting calls try again after a failed read. */
 const RETRY_MS = 500;
@@ -53,6 +53,8 @@ export class Feeder {
    * wrapper objects, because a feed's next read can begin before its previous entry is removed.
    */
   readonly #searches = new Set<{ readonly feed: Feed }>();
+  /** The feeds that are in the pause of `#afterStep`. */
+  readonly #pausing = new Set<Feed>();
   readonly retryTimer: TimerQueue<'all'>;
 
   constructor(engine: ParkingContext, onFailure: (error: unknown) => void) {
@@ -70,11 +72,7 @@ export class Feeder {
 
   /** Keeps the feeds of a request in the cache while its call searches. @returns a function that ends the pin */
   pin(request: Request): () => void {
-    const feeds = this.#feedsOf(request);
-    for (const feed of feeds) this.#feeds.pin(feed);
-    return () => {
-      for (const feed of feeds) this.#feeds.unpin(feed);
-    };
+    return this.#feeds.pin(this.#feedsOf(request), request.key?.id);
   }
 
   /**
@@ -134,7 +132,7 @@ export class Feeder {
 
   /** Returns the next `count` leasable topics of a selection, both ready and parked ones. @throws CacheMiss */
   first(selection: Selection, count: number): readonly Topic[] {
-    const { state, scheduler, shards } = this.#engine;
+    const { state, scheduler, shards, env } = this.#engine;
     const ready = scheduler.readyTopics.first(selection, count);
     const named = this.#parkedByName(selection).toSorted(byLastLease);
     const feeds = shards.areAllLoaded ? [] : this.#feedsOfTiers(selection);
@@ -144,9 +142,10 @@ export class Feeder {
     // shared counter, its normal calls would then always get the same order of parked and ready topics.
     const kind = isPrefetchOnly(selection) ? 'ahead' : '';
     const name = [kind, ...feeds.map((feed) => feed.name), ...(selection.names ?? [])].join('\n');
-    // The counter for a new list of topic names starts at a hash. If it started at 0, a worker that names different
-    // topics in each call would always get the parked topics first.
-    const call = this.#calls.get(name) ?? (selection.names?.length ? fnv1a(name) : 0);
+    // A new counter starts at random. Otherwise a worker whose list changes with each call would always get the same
+    // order, and so would a worker whose counter other calls keep evicting.
+    const call = this.#calls.get(name) ?? Math.floor(env.random() * 4);
+    this.#calls.set(name, call);
     state.undo.afterDecision(() => this.#calls.set(name, call + 1));
     if (ready.length + named.length < count) this.noteShortage(selection);
     // Parked and ready topics take turns to come first, call by call. Among the parked topics, those that the call
@@ -250,9 +249,10 @@ export class Feeder {
   /** Tells the feeds that a topic has just joined the ready topics, so they can serve it early (`newcomers.ts`). */
   onNewcomer(topic: Topic): void {
     if (this.#engine.shards.areAllLoaded) return;
-    const feeds = this.#feedsMissing(topic);
-    this.#feeds.makeRoom(feeds.length);
-    for (const feed of feeds) feed.newcomers.add(topic.name);
+    for (const feed of this.#feedsMissing(topic)) {
+      feed.newcomers.add(topic.name);
+      this.#feeds.onGrown(feed);
+    }
   }
 
   /** Tells the feeds and the waiting calls about an evicted topic that is still leasable. */
@@ -284,11 +284,12 @@ export class Feeder {
     const { scheduler, commits } = this.#engine;
     if (tier >= TIERS || ready <= 0 || lane === null || scheduler.isBackingOff(topic)) return null;
     if (commits.isLate || scheduler.waiters.hasWoken || this.retryTimer.size > 0) return null;
-    const isSearched = [...this.#searches].some(({ feed }) => topic.startsWith(feed.prefix));
-    const [waiter = null] = scheduler.waiters.of(topic, 1 << lane);
+    const [waiter] = scheduler.waiters.of(topic, 1 << lane);
+    if (waiter === undefined) return null;
+    const isSearched = this.#searches.values().some(({ feed }) => topic.startsWith(feed.prefix));
     // A feed's search does not wake a call that asks for the topic by name. `waiters.of` lists such calls first, so it
     // is enough to check the first call.
-    return !isSearched || waiter?.request.names?.includes(topic) ? waiter : null;
+    return !isSearched || waiter.request.names?.includes(topic) ? waiter : null;
   }
 
   /**
@@ -338,33 +339,15 @@ export class Feeder {
   /** Returns up to `count` topics from the feeds' queues, round robin. The least recently served feed comes first. */
   #frontOfLines(feeds: readonly Feed[], selection: Selection, count: number): readonly Topic[] {
     const waiting = feeds.filter(({ line }) => line.size > 0).sort((a, b) => a.servedAt - b.servedAt);
-    const share = Math.ceil(count / waiting.length);
+    const search = { selection, share: Math.ceil(count / waiting.length), readAhead: 0, unusable: 0 };
     const fronts: (readonly Topic[])[] = [];
     // Tries the next feed if none of a feed's queued topics is still leasable.
-    while (waiting.length > 0 && fronts.length < count) {
-      const found = forAll(waiting.splice(0, count - fronts.length), (feed) => this.#frontOf(feed, selection, share));
-      fronts.push(...found.filter(({ length }) => length > 0));
+    while (waiting.length > 0 && fronts.length < count && search.unusable < KNOBS.skippedTopics) {
+      const batch = waiting.splice(0, count - fronts.length);
+      search.readAhead = Math.floor(KNOBS.indexPageTopics / batch.length);
+      fronts.push(...forAll(batch, (feed) => feed.front(search)).filter(({ length }) => length > 0));
     }
     return interleave(fronts, count);
-  }
-
-  /**
-   * Returns the first `count` queued topics of a feed that a selection can use. Drops topics that are no longer
-   * leasable.
-   */
-  #frontOf(feed: Feed, selection: Selection, count: number): readonly Topic[] {
-    const { state, scheduler } = this.#engine;
-    const [found, missing]: [Topic[], { topic: string }[]] = [[], []];
-    for (const name of feed.line.keys()) {
-      if (found.length + missing.length === count) break;
-      const topic = state.topics.get(name);
-      if (topic === undefined && !scheduler.isBackingOff(name)) missing.push({ topic: name });
-      else if (topic === undefined || !scheduler.isLeasable(topic, feed.tiers))
-        state.undo.afterDecision(() => feed.drop(name));
-      else if (isUsableBy(topic, selection)) found.push(topic);
-    }
-    if (missing.length > 0) throw new CacheMiss(missing);
-    return found;
   }
 
   /**
@@ -386,14 +369,6 @@ export class Feeder {
       feed.stepping = null;
       this.#feeds.onStepEnded(feed);
     });
-    const goOn = async (): Promise<void> => {
-      if (feed.isComplete) return;
-      await topicScan.pause(feed.prefix);
-      const isWanted = env.monotonic() < feed.wantedAt + KEEP_READING_MS || scheduler.waiters.selectAll(feed.prefix);
-      const [found] = feed.line.keys();
-      if (found !== undefined) await this.#wakeCallsOf(feed, found);
-      else if (!feed.isComplete && isWanted && !scheduler.waiters.isStopped) void this.#step(feed, topics);
-    };
     const retryLater = (error: unknown): void => {
       if (scheduler.waiters.isStopped) return;
       this.#onFailure(error);
@@ -401,8 +376,27 @@ export class Feeder {
     };
     const search = { feed };
     this.#searches.add(search);
-    void feed.stepping.then(goOn, retryLater).finally(() => this.#searches.delete(search));
+    void feed.stepping
+      .then(() => this.#afterStep(feed, topics), retryLater)
+      .finally(() => this.#searches.delete(search));
     return feed.stepping;
+  }
+
+  /** Pauses after an index read. Then wakes the feed's calls if it has a topic, or else reads on. */
+  async #afterStep(feed: Feed, topics: number): Promise<void> {
+    const { env, scheduler, topicScan } = this.#engine;
+    if (feed.isComplete || this.#pausing.has(feed)) return;
+    // Without a waiting call, the feed would only read ahead. Calls can start reads faster than pauses end, so this
+    // bounds the number of such pauses (Q10).
+    const mayReadAhead = feed.line.size === 0 && this.#pausing.size < KNOBS.selections;
+    if (!mayReadAhead && !scheduler.waiters.selectAll(feed.prefix)) return;
+    this.#pausing.add(feed);
+    await topicScan.pause(feed.prefix);
+    this.#pausing.delete(feed);
+    const isWanted = env.monotonic() < feed.wantedAt + KEEP_READING_MS || scheduler.waiters.selectAll(feed.prefix);
+    const [found] = feed.line.keys();
+    if (found !== undefined) await this.#wakeCallsOf(feed, found);
+    else if (!feed.isComplete && isWanted && !scheduler.waiters.isStopped) void this.#step(feed, topics);
   }
 
   /**
@@ -438,10 +432,6 @@ export class Feeder {
     });
   }
 }
-
-/** Whether a call can use a topic. A call that only prefetches cannot use a topic with limits or `maxRunMs`. */
-const isUsableBy = ({ settings }: Topic, selection: Selection): boolean =>
-  !isPrefetchOnly(selection) || allowsPrefetch(settings);
 
 const byLastLease = (a: Topic, b: Topic): number => a.leasedAt - b.leasedAt;
 

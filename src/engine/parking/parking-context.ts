@@ -10,7 +10,7 @@ import type { State } from '../state/state.ts';
 import type { GroupCommit } from '../writing/group-commit.ts';
 
 export interface ParkingContext {
-  readonly env: Pick<Environment, 'now' | 'monotonic' | 'timer' | 'isTenantActive'>;
+  readonly env: Pick<Environment, 'now' | 'random' | 'monotonic' | 'timer' | 'isTenantActive'>;
   readonly store: Pick<Store, 'checkpoints' | 'readActive' | 'readTimers' | 'shards'>;
   readonly state: State;
   readonly scheduler: Scheduler;

@@ -10,8 +10,11 @@ import { KNOBS } from '../../core/knobs.ts';
 import { shardOf } from '../../core/message-keys.ts';
 import { afterName, afterPrefix } from '../../core/names.ts';
 import { tierBits } from '../../core/priority.ts';
+import { isPrefetchOnly } from '../../core/quota.ts';
 import { lanesIn } from '../../storage/indexes.ts';
 import { TopicsLoadingError, type TopicsUnavailableError } from '../loading/unavailable-topics.ts';
+import { allowsPrefetch, type Selection } from '../scheduling/ready-topics.ts';
+import { CacheMiss } from '../state/cache-miss.ts';
 import type { Topic } from '../state/topic.ts';
 import { Newcomers } from './newcomers.ts';
 import type { ParkingContext } from './parking-context.ts';
@@ -51,6 +54,17 @@ interface LineEntry {
  */
 type PageOutcome = 'found' | 'skipped' | 'empty';
 
+/** One decision's search through the queues of several feeds. */
+interface LineSearch {
+  readonly selection: Selection;
+  /** How many topics the decision wants from each feed. */
+  readonly share: number;
+  /** The most topics that a feed may load beyond `share`. */
+  readAhead: number;
+  /** The number of leasable topics that the search has passed, because the call cannot use them. */
+  unusable: number;
+}
+
 export class Feed {
   readonly name: string;
   readonly prefix: string;
@@ -81,6 +95,8 @@ export class Feed {
   #areSkippedLeasable = true;
   /** How many more topics the running `step` may move from `newcomers` into the feed's queue. */
   #newcomerRoom = 0;
+  /** The number of topics that `front` has dequeued since it last found one. */
+  #staleRun = 0;
 
   constructor(engine: ParkingContext, name: string, prefix: string, tiers: ReadonlySet<number> | null) {
     this.#engine = engine;
@@ -116,14 +132,44 @@ export class Feed {
     return (this.emptySteps < steps || (this.#isSkipping && this.#areSkippedLeasable)) && !this.isComplete;
   }
 
+  /**
+   * Returns the first queued topics that a call can use, and dequeues those that are no longer leasable. Call it inside
+   * the decision.
+   * @throws CacheMiss
+   */
+  front(search: LineSearch): readonly Topic[] {
+    const { state, scheduler } = this.#engine;
+    const [found, missing]: [Topic[], { topic: string }[]] = [[], []];
+    const unusableBefore = search.unusable;
+    for (const name of this.line.keys()) {
+      // Loads more topics after each one that was of no use, so that a long run of them takes few reads.
+      const readAhead = Math.min(search.readAhead, this.#staleRun + search.unusable - unusableBefore);
+      if (found.length + Math.max(0, missing.length - readAhead) >= search.share) break;
+      const topic = state.topics.get(name);
+      if (topic === undefined && !scheduler.isBackingOff(name)) missing.push({ topic: name });
+      else if (topic !== undefined && scheduler.isLeasable(topic, this.tiers)) {
+        if (isUsableBy(topic, search.selection)) found.push(topic);
+        else search.unusable++;
+      } else if (topic?.isInDecision) state.undo.afterDecision(() => this.#drop(name));
+      else {
+        // Dequeues at once. Otherwise each cache miss would undo that, and the rerun would pass all such topics again.
+        this.#drop(name);
+        this.#staleRun++;
+      }
+    }
+    if (missing.length > 0) throw new CacheMiss(missing);
+    if (found.length > 0) this.#staleRun = 0;
+    return found;
+  }
+
   /** Dequeues a topic that is not leasable. If it has used some of its turns, it can `rejoin` later. */
-  drop(name: string): void {
+  #drop(name: string): void {
     const [entry, topic] = [this.line.get(name), this.#engine.state.topics.get(name)];
     if (entry !== undefined && entry.turns > 0 && topic !== undefined) this.#interrupted.set(topic, entry);
     this.line.delete(name);
   }
 
-  /** Requeues a topic that `drop` has removed with turns left. @returns whether it has rejoined */
+  /** Requeues a topic that `#drop` has removed with turns left. @returns whether it has rejoined */
   rejoin(topic: Topic): boolean {
     const entry = this.#interrupted.get(topic);
     if (entry !== undefined) this.line.set(topic.name, entry);
@@ -309,3 +355,7 @@ export class Feed {
     return round;
   }
 }
+
+/** Whether a call can use a topic. A call that only prefetches cannot use a topic with limits or `maxRunMs`. */
+export const isUsableBy = ({ settings }: Topic, selection: Selection): boolean =>
+  !isPrefetchOnly(selection) || allowsPrefetch(settings);
