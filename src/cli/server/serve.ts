@@ -3,6 +3,7 @@ import { existsSync } from 'node:fs';
 import { createServer as createSocketServer } from 'node:net';
 import { constants } from 'node:os';
 import { resolve } from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
 import closeWithGrace from 'close-with-grace';
 import { systemEnvironment } from '../../api/environment.ts';
 import type { Keyring } from '../../api/keys.ts';
@@ -266,13 +267,24 @@ interface WithKeys {
   readonly keys: Pick<Keyring, 'hasAny'>;
 }
 
+/**
+ * How long `hasKey` repeats a failed read. On a full disk, a read fails if it shares a commit with a service's changes.
+ * It succeeds once that service backs off.
+ */
+const KEY_CHECK = { forMs: 2_000, pauseMs: 50 };
+
 /** Whether the store has a valid API key. If the store is unreachable, it logs the warning and returns null. */
-function hasKey({ keys }: WithKeys, log: HttpLogger, warning: string): Promise<boolean | null> {
-  return keys.hasAny().catch((error: unknown) => {
-    if (!(error instanceof QueueError) || error.code !== 'store-unavailable') throw error;
-    log.warn({ err: error }, warning);
-    return null;
-  });
+async function hasKey({ keys }: WithKeys, log: HttpLogger, warning: string): Promise<boolean | null> {
+  for (const deadline = performance.now() + KEY_CHECK.forMs; ; await sleep(KEY_CHECK.pauseMs)) {
+    try {
+      return await keys.hasAny();
+    } catch (error) {
+      if (!(error instanceof QueueError) || error.code !== 'store-unavailable') throw error;
+      if (performance.now() < deadline) continue;
+      log.warn({ err: error }, warning);
+      return null;
+    }
+  }
 }
 
 /** Checks that an address is free, by listening on it briefly. @throws the system's error */

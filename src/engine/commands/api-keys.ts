@@ -25,11 +25,9 @@ export async function keysIn(
 }
 
 export function apiKeys(engine: Engine): KeyStore {
-  const { state, store, commits } = engine;
+  const { state, store } = engine;
   const latestVersion = (): number => state.get('apiKey', KEYS_VERSION)?.version ?? 0;
-  // A local store has only durable rows, so a read of it needs no commit. Keys then stay readable on a full disk.
-  const readVersion = async (): Promise<number> =>
-    commits.isRemote ? engine.execute(latestVersion) : ((await store.read('apiKey', [KEYS_VERSION]))[0]?.version ?? 0);
+  const readVersion = () => engine.execute(latestVersion);
   return {
     readKeysVersion: () => withApiErrors(readVersion),
     readKeys: () =>
@@ -38,7 +36,7 @@ export function apiKeys(engine: Engine): KeyStore {
         // `confirm` waits for a commit if the keys have changed since `version`, because a page may hold uncommitted
         // changes. A keyring that cached them would miss their rollback, which also restores the version.
         const confirm = () => engine.execute(latestVersion, (latest) => latest !== version);
-        return { version, keys: await keysIn(store, commits.isRemote ? confirm : undefined) };
+        return { version, keys: await keysIn(store, confirm) };
       }),
     changeKeys: ({ expect, put, drop }: KeysChange) =>
       withApiErrors(() =>
