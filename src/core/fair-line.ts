@@ -3,7 +3,8 @@
  * all others.
  *
  * Items wait in a tree that follows the prefixes of their topics. The branches of each node take turns. So `shop/` gets
- * as many turns as `crawl/`, however many items wait below `crawl/`.
+ * as many turns as `crawl/`, however many items wait below `crawl/`. A large item can cost its branches several turns,
+ * as in deficit round robin (Shreedhar and Varghese, 1995).
  */
 import { PREFIX_DEPTH } from './bounds.ts';
 
@@ -20,6 +21,10 @@ export interface Place {
 class Node<T> implements Place {
   readonly part: string;
   readonly item: T | undefined;
+  /** How many turns the item costs. */
+  readonly turns: number;
+  /** How many turns this branch must still skip, to pay for its last item. */
+  #debt = 0;
   branches: Map<string, Node<T>> | null = null;
   first: Node<T> | null = null;
   #last: Node<T> | null = null;
@@ -27,8 +32,9 @@ class Node<T> implements Place {
   #previous: Node<T> | null = null;
   #next: Node<T> | null = null;
 
-  constructor(part: string, item?: T) {
+  constructor(part: string, item?: T, turns = 1) {
     this.part = part;
+    this.turns = turns;
     this.item = item;
   }
 
@@ -58,19 +64,26 @@ class Node<T> implements Place {
   }
 
   /**
-   * Removes the next item below this node. Each branch that had a turn moves to the back.
+   * Removes the leaf with the next item below this node. Each branch that had a turn moves to the back.
    * @returns undefined if `isClosed` holds back all items
    */
-  take(isClosed?: IsClosed, prefix = ''): T | undefined {
-    if (this.first === null) return this.item;
+  take(isClosed?: IsClosed, prefix = ''): Node<T> | undefined {
+    if (this.first === null) return this;
+    for (let child = this.first; child.#debt > 0; child = this.first) {
+      child.#debt = child.#next === null ? 0 : child.#debt - 1;
+      this.#unlink(child);
+      this.append(child);
+    }
     for (let left = this.branches?.size ?? 1; left > 0; left--) {
       const child: Node<T> = this.first!;
       this.#unlink(child);
       const below = isClosed && `${prefix}${child.part}/`;
-      const item = isClosed?.(`${below}*`) ? undefined : child.take(isClosed, below);
+      const leaf = isClosed?.(`${below}*`) ? undefined : child.take(isClosed, below);
       if (child.first === null) this.branches?.delete(child.part);
       else this.append(child);
-      if (item !== undefined) return item;
+      if (leaf === undefined) continue;
+      child.#debt = leaf.turns - 1;
+      return leaf;
     }
     return undefined;
   }
@@ -88,8 +101,11 @@ export class FairLine<T> {
     return this.#root.first === null;
   }
 
-  /** @param name the topic or prefix that the item belongs to. Empty: it belongs to no tenant */
-  add(name: string, item: T): Place {
+  /**
+   * @param name the topic or prefix that the item belongs to. Empty: it belongs to no tenant
+   * @param turns how many turns the item costs, at least 1
+   */
+  add(name: string, item: T, turns = 1): Place {
     const path = name === '' ? [NO_TENANT] : name.split('/', PREFIX_DEPTH + 1).toSpliced(-1, 0, OWN_TOPICS);
     let node = this.#root;
     for (const part of path) {
@@ -97,17 +113,17 @@ export class FairLine<T> {
       if (!node.branches.has(part)) node.branches.set(part, node.append(new Node(part)));
       node = node.branches.get(part)!;
     }
-    return node.append(new Node('', item));
+    return node.append(new Node('', item, turns));
   }
 
   /** Removes the next item. The queue must not be empty. */
   take(): T {
-    return this.#root.take()!;
+    return this.#root.take()!.item!;
   }
 
   /** Like `take`, but skips the prefixes for which `isClosed` is true. @returns undefined if no other item waits */
   takeOutside(isClosed: IsClosed): T | undefined {
-    return this.#root.take(isClosed);
+    return this.#root.take(isClosed)?.item;
   }
 }
 

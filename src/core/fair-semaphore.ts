@@ -23,19 +23,21 @@ export class FairSemaphore {
   /**
    * Reserves an amount once any capacity is free. The amount may exceed the free capacity, so large ones never starve.
    * @param name the topic or prefix that the caller works for. Empty: no tenant
+   * @param turns how many turns the reservation costs its tenant, if it must wait
    * @returns null if the amount is reserved now, or else a promise for the caller's turn
    */
-  reserve(name: string, amount: number): Promise<void> | null {
+  reserve(name: string, amount: number, turns = 1): Promise<void> | null {
     if (!this.isFull) {
       this.#free -= amount;
       return null;
     }
-    return new Promise((resolve) =>
-      this.#line.add(name, () => {
+    return new Promise((resolve) => {
+      const grant = (): void => {
         this.#free -= amount;
         resolve();
-      }),
-    );
+      };
+      this.#line.add(name, grant, turns);
+    });
   }
 
   /** Runs `work` while it holds one unit of the capacity. */

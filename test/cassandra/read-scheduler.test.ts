@@ -1,5 +1,6 @@
 /** The reads of one tenant must not make other tenants wait for long (Q10). */
 import { expect, test, vi } from 'vitest';
+import { InFlightLimit } from '../../src/core/in-flight-limit.ts';
 import { KNOBS } from '../../src/core/knobs.ts';
 import { messageIdKey } from '../../src/core/message-keys.ts';
 import { ReadScheduler } from '../../src/storage/cassandra/read-scheduler.ts';
@@ -91,4 +92,13 @@ test.each([
   const flood = Array.from({ length: 5_000 }, (_, at) => scheduler.run(`evil/${at}/t`, read));
   expect(await run(scheduler, read)).toBeLessThan(KNOBS.concurrentReads + 10);
   await Promise.all(flood);
+});
+
+test('tenants get equal amounts of an in-flight limit, however large their requests are', async () => {
+  const limit = new InFlightLimit(64, 1_000, manualEnvironment());
+  const order: string[] = [];
+  const send = (topic: string, amount: number) => limit.run(topic, amount, async () => void order.push(topic));
+  const large = Array.from({ length: 100 }, () => send('evil/t', 32));
+  await Promise.all([...large, ...Array.from({ length: 100 }, () => send('good/t', 2))]);
+  expect(order.lastIndexOf('good/t')).toBeLessThan(110);
 });
