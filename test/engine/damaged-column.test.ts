@@ -41,6 +41,7 @@ test.each(CASES)('a wrong $column in tier $tier', async ({ tier, column }) => {
     server.damage('checkpoint', { topic: 'p/a', tier }, (row) => ({ [column]: Reflect.get(row, column) + error }));
 
     const queue = await server.start({ ...memory, scanner: { intervalMs: 30_000 } });
+    const startedAt = server.clock.now;
     const delivered: Record<string, unknown[]> = { 'p/a': [], 'p/b': [] };
     for (let round = 0; round < 20; round++) {
       for (const { topic, payload, leaseId } of await queue.lease({ topics: ['p/*'] })) {
@@ -51,6 +52,7 @@ test.each(CASES)('a wrong $column in tier $tier', async ({ tier, column }) => {
     }
     const what = `off by ${error}, ${memory === NO_ROOM ? 'evicted' : 'resident'}`;
     expect.soft(delivered['p/b'], what).toEqual([1, 2, 3]);
+    expect.soft((await queue.cursors('p/b')).scanner.lastPass?.finishedAt, what).toBeGreaterThan(startedAt);
     const isQuarantined = (await queue.why('p/a')).blockers.some(({ code }) => code === 'damaged');
     const rows = [...(await server.store.scan('task', null, 100)), ...(await server.store.scan('delayed', null, 100))];
     const kept = rows

@@ -11,7 +11,7 @@
  */
 
 import type { ScannerOptions } from '../../api/environment.ts';
-import { SCANNER } from '../../core/bounds.ts';
+import { MAX_PAYLOAD_BYTES, SCANNER } from '../../core/bounds.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import {
   type DelayedPage,
@@ -35,9 +35,12 @@ const START_DELAY_MS = 10_000;
 /** The cost of one query against `rowsPerSecond`. A query takes about the CPU time of this many rows of a page. */
 const QUERY_ROWS = 10;
 
-/** The cost of one query for tasks against `rowsPerSecond`. A large row counts as several. */
+/**
+ * The cost of one query for tasks against `rowsPerSecond`. A large row counts as several. The bytes are capped, because
+ * a damaged `largeBytes` would otherwise make the scanner sleep for days.
+ */
 const costOfQuery = (rows: number, rowBytes: number): number =>
-  Math.ceil(Math.max(QUERY_ROWS, rows, (rows * rowBytes) / KNOBS.largeRowBytes));
+  Math.ceil(Math.max(QUERY_ROWS, rows, Math.min(rows * rowBytes, MAX_PAYLOAD_BYTES.max) / KNOBS.largeRowBytes));
 
 type Findings = Pick<Suspect, 'stalledIds' | 'isCursorStuck' | 'hidden'>;
 const NO_FINDINGS: Findings = { stalledIds: [], isCursorStuck: false };
