@@ -7,6 +7,7 @@ import { pause } from '../../src/core/runtime.ts';
 import { FeedCache } from '../../src/engine/parking/feed-cache.ts';
 import { Feeder } from '../../src/engine/parking/feeder.ts';
 import { Newcomers } from '../../src/engine/parking/newcomers.ts';
+import { TopicScan } from '../../src/engine/queries/topic-scan.ts';
 import { LeaseWaiters } from '../../src/engine/scheduling/lease-waiters.ts';
 import { StepScheduler } from '../../src/engine/scheduling/step-scheduler.ts';
 import { GroupCommit } from '../../src/engine/writing/group-commit.ts';
@@ -297,6 +298,43 @@ test('leases that need more feeds together than the cache holds all get their ta
   const worker = (stem: string) => work(queue, 5, { topics: prefixesOf(`${stem}/`, 10), order: 'priority' });
   const served = await Promise.all(stems.map(worker));
   expect(served).toEqual(stems.map((stem) => [9, 7, 5, 3, 0].map((priority) => `${stem}/0000/${priority}`)));
+});
+
+test.each([0, 10_000])("a worker that waits %d ms gets a task while another prefix's search hangs", async (waitMs) => {
+  const { server } = await started();
+  await fill(server.queue, namesOf('evil/', 200));
+  const queue = await restart(server, { topicBytes: 20_000 });
+  const [readActive, hang] = [server.store.readActive.bind(server.store), Promise.withResolvers<void>()];
+  server.store.readActive = async (shard, lanes, from, limit) => {
+    if (from.startsWith('evil/')) await hang.promise;
+    return readActive(shard, lanes, from, limit);
+  };
+  const onLeased = vi.fn();
+  void queue.lease({ topics: ['evil/*', 'good/*'], waitMs }).then(onLeased);
+  await server.pass(100);
+  await fill(queue, ['good/t']);
+  await server.pass(100);
+  expect(onLeased.mock.calls).toMatchObject([[[{ topic: 'good/t' }]]]);
+  hang.resolve();
+});
+
+test('feeds that pause for a waiting call count towards the limit on searches', async () => {
+  setKnobs({ waitingFeeds: 8 });
+  const { server } = await started();
+  const stems = namesOf('t/', 10);
+  for (const stem of stems) await fill(server.queue, namesOf(`${stem}/`, 110));
+  const queue = await restart(server);
+  const topics = stems.map((stem) => `${stem}/*`);
+  const ending = new AbortController();
+  const waiting = queue.lease({ topics, priorities: [9], waitMs: 10_000, signal: ending.signal });
+  await server.pass(1);
+  const hang = Promise.withResolvers<number>();
+  vi.spyOn(TopicScan.prototype, 'pause').mockReturnValue(hang.promise);
+  for (const prefix of topics.slice(0, 8)) await queue.lease({ topics: [prefix] });
+  await expect(queue.lease({ topics: topics.slice(8) })).rejects.toMatchObject({ code: 'busy' });
+  hang.resolve(0);
+  ending.abort();
+  await waiting.catch(() => {});
 });
 
 test('callers without a key queue a bounded number of searches, and a stop does not run them', async () => {

@@ -5,6 +5,7 @@ import { whenOver } from '../../api/environment.ts';
 import type { CheckedLease } from '../../api/validate.ts';
 import { ALL_TIERS, TIERS } from '../../core/bounds.ts';
 import { KNOBS } from '../../core/knobs.ts';
+import { within } from '../../core/runtime.ts';
 import { PartitionUnavailableError } from '../../storage/store.ts';
 import type { Engine } from '../engine.ts';
 import { faultsOf, quarantineDamaged } from '../loading/damaged-topics.ts';
@@ -23,6 +24,13 @@ import { executeLease } from './lease-read-ahead.ts';
  * This applies even with `waitMs: 0`.
  */
 const CLEANUP_MS = 500;
+
+/**
+ * How long a call waits for the feeder before it tries the topics that are ready. A tenant can make the reads of its
+ * own prefix slow, and must not delay a worker that also serves other tenants (Q10). A call with many prefixes waits
+ * longer, because each of its attempts costs more.
+ */
+const FILL_WAIT = { ms: 50, msPerPrefix: 0.5 };
 
 /**
  * The states of a lease call. Only `LongPoll.#enter` changes the state.
@@ -69,6 +77,8 @@ class LongPoll {
   /** When the call started or was last woken. The lease latency metric excludes the time spent waiting. */
   #activeSince: number;
   #failedReads = 0;
+  /** Whether the running attempt has begun before the feeder's reads have ended (`FILL_WAIT`). */
+  #isEarly = false;
   #state: PollState = { name: 'leasing' };
   /** Tells the scheduler whether the woken call has leased tasks. It resolves the last promise from `#onWoken`. */
   #reportOutcome: ((hasLeased: boolean) => void) | undefined;
@@ -138,15 +148,22 @@ class LongPoll {
     this.#unpinFeeds = this.#engine.feeder.pin(this.#request);
     unpinEarlier?.();
     const filling = this.#engine.feeder.fill(this.#request);
-    if (filling !== null) await filling.catch(() => {});
     try {
-      await executeLease(this.#engine, this.#request, this.#decide);
+      do {
+        this.#isEarly = filling !== null && !(await awaitFill(this.#engine, this.#request, filling));
+        await executeLease(this.#engine, this.#request, this.#decide);
+      } while (this.#state.name === 'leasing' && this.#awaitsReads);
     } catch (error) {
       quarantineDamaged(this.#engine.state, error);
       return this.#avoidUnavailable(asUnavailable(this.#engine, this.#request, error));
     }
     // Throws the error of `feeder.fill`, if any, when the call has found no task and is about to search again.
-    if (this.#state.name === 'leasing') await filling;
+    if (this.#state.name === 'leasing' && !this.#isEarly) await filling;
+  }
+
+  /** Whether the call must not answer without a task yet: its reads are running, and no wake-up would reach it. */
+  get #awaitsReads(): boolean {
+    return this.#isEarly && !waitsForWakeUp(this.#request) && !this.#signal?.aborted;
   }
 
   /**
@@ -191,9 +208,9 @@ class LongPoll {
    * does so. Other calls wait, and the feeder wakes them when it finds a topic.
    */
   #keepsSearching(): boolean {
-    const request = this.#request;
-    if (request.waitMs >= CLEANUP_MS || this.#timeLeft(CLEANUP_MS) <= 0) return false;
-    return this.#engine.feeder.isSearching(request, KNOBS.searchSteps);
+    if (waitsForWakeUp(this.#request)) return false;
+    if (this.#awaitsReads) return true;
+    return this.#timeLeft(CLEANUP_MS) > 0 && this.#engine.feeder.isSearching(this.#request, KNOBS.searchSteps);
   }
 
   /** Tries to lease again after a wake-up, right before a commit. @returns see `Waiter.serve` */
@@ -238,6 +255,21 @@ class LongPoll {
  */
 const turnToLoad = ({ steps }: Engine, miss: CacheMiss): Promise<void> | null =>
   miss.topicRequests.length > 1 ? steps.turn(miss.topic) : null;
+
+/** Whether a call waits long enough to rely on the feeder's wake-up. */
+const waitsForWakeUp = ({ waitMs }: CheckedLease): boolean => waitMs >= CLEANUP_MS;
+
+/**
+ * Waits briefly for the result of `Feeder.fill`, and ignores its error. A lease by priority waits until the end, because
+ * it needs all results.
+ * @returns whether the reads have ended
+ */
+function awaitFill({ env }: Engine, { order, prefixes }: CheckedLease, filling: Promise<unknown>): Promise<boolean> {
+  const ended = Promise.allSettled([filling]).then(() => true);
+  return order === 'priority'
+    ? ended
+    : within(env, FILL_WAIT.ms + FILL_WAIT.msPerPrefix * prefixes.length, ended, false);
+}
 
 const firstNameOf = ({ names, prefixes }: CheckedLease): string => names?.[0] ?? prefixes[0] ?? '';
 
@@ -322,12 +354,16 @@ export async function untilReady(
     const unpinFeeds = feeder.pin(request);
     // Ignores a failed `fill`: the call counts only the topics in memory, and the feeder retries its read later.
     // Retrying here could block the event loop, because a read can fail without any delay.
-    const [{ status }] = await Promise.allSettled([feeder.fill(request)]);
+    const filling = feeder.fill(request);
+    let hasFailed = false;
+    filling?.catch(() => (hasFailed = true));
+    if (filling !== null)
+      await (waitsForWakeUp(request) ? awaitFill(engine, request, filling) : filling.catch(() => {}));
     try {
       const { wait } = await engine.execute(countOrWait, () => false).finally(unpinFeeds);
       await wait?.ended.finally(wait.close);
       await turn;
-      if (wait === undefined && status === 'fulfilled' && env.monotonic() < startedAt + CLEANUP_MS)
+      if (wait === undefined && !hasFailed && env.monotonic() < startedAt + CLEANUP_MS)
         lacksTopics = mayFindHigherTier(engine, request, counts);
     } catch (cause) {
       const error = asUnavailable(engine, request, cause);

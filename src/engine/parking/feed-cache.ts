@@ -57,6 +57,24 @@ interface Entry extends Linked<Entry> {
   usedAt: number;
   /** The feed refers to its pin, and not the reverse, so that a call keeps no evicted feed in memory. */
   pin: { isActive: boolean } | null;
+  isPausing: boolean;
+}
+
+/** A count for each API key, and their total. Undefined stands for the calls without a key. */
+class CountsByKey {
+  all = 0;
+  readonly #counts = new Map<string | undefined, number>();
+
+  of(key: string | undefined): number {
+    return this.#counts.get(key) ?? 0;
+  }
+
+  add(key: string | undefined, by: number): void {
+    const count = this.of(key) + by;
+    if (count === 0) this.#counts.delete(key);
+    else this.#counts.set(key, count);
+    this.all += by;
+  }
 }
 
 export class FeedCache {
@@ -74,8 +92,10 @@ export class FeedCache {
   /** The API key whose share was last seen to take over half of the cache. */
   #largest: KeyShare | null = null;
   #uses = 0;
-  /** The number of feeds that searching calls have pinned: in all, and by the API key of the call. */
-  readonly #pinned = { all: 0, byKey: new Map<string | undefined, number>() };
+  /** The feeds that searching calls have pinned, by the API key of the call. */
+  readonly #pinned = new CountsByKey();
+  /** The feeds that pause between two reads, evicted ones too. */
+  readonly #pausing = new CountsByKey();
   readonly #steps = new Semaphore(CONCURRENT_STEPS.all);
   /** The capacity, in topic names. Names need their own budget, because feeds keep those of evicted topics. */
   readonly #capacity: number;
@@ -125,17 +145,16 @@ export class FeedCache {
   pin(feeds: readonly Feed[], key: string | undefined): () => void {
     const fitting = this.#capacity / this.#emptySize;
     const hasRoom =
-      this.#pinned.all < fitting * PINNED_SHARE.all &&
-      (this.#pinned.byKey.get(key) ?? 0) < fitting * PINNED_SHARE.ofKey;
+      this.#pinned.all < fitting * PINNED_SHARE.all && this.#pinned.of(key) < fitting * PINNED_SHARE.ofKey;
     const [pin, count] = [{ isActive: true }, hasRoom ? feeds.length : 0];
     for (let at = 0; at < count; at++) {
       const entry = this.#entries.get(feeds[at]!)!;
       if (!entry.pin?.isActive) entry.pin = pin;
     }
-    this.#countPinned(key, count);
+    this.#pinned.add(key, count);
     return () => {
       pin.isActive = false;
-      this.#countPinned(key, -count);
+      this.#pinned.add(key, -count);
     };
   }
 
@@ -164,13 +183,35 @@ export class FeedCache {
     if (this.#feeds.get(feed.name) === feed) this.#enlist(this.#entries.get(feed)!);
   }
 
+  /** The number of feeds in `whilePausing`. */
+  get pausing(): number {
+    return this.#pausing.all;
+  }
+
+  isPausing(feed: Feed): boolean {
+    return this.#entries.get(feed)!.isPausing;
+  }
+
+  /** Counts a feed for `checkRoom` until its pause between two reads ends. The pause keeps the feed in memory. */
+  async whilePausing(feed: Feed, pause: Promise<unknown>): Promise<void> {
+    const entry = this.#entries.get(feed)!;
+    entry.isPausing = true;
+    this.#pausing.add(entry.share.key, 1);
+    await pause;
+    entry.isPausing = false;
+    this.#pausing.add(entry.share.key, -1);
+  }
+
   /**
-   * Refuses a caller if too many feeds wait to read the index. A waiting feed cannot be evicted, so these feeds would
-   * overfill the cache. With an API key, only that key's feeds count. Without a key, all feeds in `#steps` count.
+   * Refuses a caller if too many feeds wait to read the index, or pause. Eviction cannot free these feeds, so they would
+   * overfill the memory. With an API key, only that key's feeds count. Without a key, all feeds count.
    * @throws QueueError `busy`
    */
   checkRoom(key: string | undefined): void {
-    const waiting = (key === undefined ? this.#steps : this.#byKey.get(key)?.steps)?.waiting ?? 0;
+    const waiting =
+      key === undefined
+        ? this.#steps.waiting + this.#pausing.all
+        : (this.#byKey.get(key)?.steps.waiting ?? 0) + this.#pausing.of(key);
     if (waiting < (key === undefined ? KNOBS.waitingFeeds : KNOBS.selections)) return;
     throw new QueueError(
       'busy',
@@ -182,7 +223,17 @@ export class FeedCache {
     const share = this.#byKey.getOrInsertComputed(key, newShare);
     share.feeds++;
     const keyNode = { feed, older: null, newer: null };
-    this.#entries.set(feed, { feed, share, keyNode, size: 0, usedAt: 0, pin: null, older: null, newer: null });
+    this.#entries.set(feed, {
+      feed,
+      share,
+      keyNode,
+      size: 0,
+      usedAt: 0,
+      pin: null,
+      isPausing: false,
+      older: null,
+      newer: null,
+    });
     this.#feeds.set(feed.name, feed);
     this.#byPrefix.add(feed.prefix, feed);
     return feed;
@@ -247,14 +298,6 @@ export class FeedCache {
     const ofKeys = Map.groupBy(newestFirst, ({ share }) => share).values();
     const ranked = ofKeys.flatMap((entries) => entries.slice(TIERS).map((entry, rank) => ({ entry, rank })));
     return [...ranked].sort((a, b) => b.rank - a.rank || a.entry.usedAt - b.entry.usedAt).map(({ entry }) => entry);
-  }
-
-  #countPinned(key: string | undefined, by: number): void {
-    const { byKey } = this.#pinned;
-    const count = (byKey.get(key) ?? 0) + by;
-    if (count === 0) byKey.delete(key);
-    else byKey.set(key, count);
-    this.#pinned.all += by;
   }
 
   #detach(feed: Feed): void {

@@ -33,6 +33,9 @@ const RETRY_MS = 500;
 /** How long a feed keeps searching after the last call that needed it, so that the caller's next call finds a topic. */
 const KEEP_READING_MS = 500;
 
+/** The most feeds that may pause before they read ahead, as a share of `KNOBS.selections`. */
+const READ_AHEAD_SHARE = 1 / 4;
+
 type Request = Selection & Pick<CheckedLease, 'order'>;
 
 export class Feeder {
@@ -53,8 +56,6 @@ export class Feeder {
    * wrapper objects, because a feed's next read can begin before its previous entry is removed.
    */
   readonly #searches = new Set<{ readonly feed: Feed }>();
-  /** The feeds that are in the pause of `#afterStep`. */
-  readonly #pausing = new Set<Feed>();
   readonly retryTimer: TimerQueue<'all'>;
 
   constructor(engine: ParkingContext, onFailure: (error: unknown) => void) {
@@ -385,15 +386,13 @@ export class Feeder {
   /** Pauses after an index read. Then wakes the feed's calls if it has a topic, or else reads on. */
   async #afterStep(feed: Feed, topics: number): Promise<void> {
     const { env, scheduler, topicScan } = this.#engine;
-    if (feed.isComplete || this.#pausing.has(feed)) return;
+    if (feed.isComplete || this.#feeds.isPausing(feed)) return;
     // Without a waiting call, the feed would only read ahead. Calls can start reads faster than pauses end, so this
-    // bounds the number of such pauses (Q10).
-    const mayReadAhead = feed.line.size === 0 && this.#pausing.size < KNOBS.selections;
-    if (!mayReadAhead && !scheduler.waiters.selectAll(feed.prefix)) return;
-    this.#pausing.add(feed);
-    await topicScan.pause(feed.prefix);
-    this.#pausing.delete(feed);
-    const isWanted = env.monotonic() < feed.wantedAt + KEEP_READING_MS || scheduler.waiters.selectAll(feed.prefix);
+    // skips most such pauses. The others count for `checkRoom` (Q10).
+    const mayReadAhead = feed.line.size === 0 && this.#feeds.pausing < KNOBS.selections * READ_AHEAD_SHARE;
+    if (!mayReadAhead && !scheduler.waiters.askFor(feed.prefix)) return;
+    await this.#feeds.whilePausing(feed, topicScan.pause(feed.prefix));
+    const isWanted = env.monotonic() < feed.wantedAt + KEEP_READING_MS || scheduler.waiters.askFor(feed.prefix);
     const [found] = feed.line.keys();
     if (found !== undefined) await this.#wakeCallsOf(feed, found);
     else if (!feed.isComplete && isWanted && !scheduler.waiters.isStopped) void this.#step(feed, topics);

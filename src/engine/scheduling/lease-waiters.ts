@@ -141,9 +141,9 @@ export class LeaseWaiters {
     }
   }
 
-  /** Whether some waiter selects all topics that begin with this prefix. */
-  selectAll(prefix: string): boolean {
-    return !this.#byPrefix.of(prefix).next().done;
+  /** Whether some waiter asks for exactly this prefix. */
+  askFor(prefix: string): boolean {
+    return this.#byPrefix.has(prefix);
   }
 
   /**

@@ -14,6 +14,10 @@ export class PrefixIndex<T> {
     if (deleteFrom(this.#byPrefix, prefix, value)) this.#countLength(prefix, -1);
   }
 
+  has(prefix: string): boolean {
+    return this.#byPrefix.has(prefix);
+  }
+
   /** Yields the values of all prefixes with which a name begins. */
   *of(name: string): Generator<T> {
     for (const values of this.setsOf(name)) yield* values;
