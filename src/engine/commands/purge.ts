@@ -2,8 +2,9 @@
  * A purge cancels all tasks of a topic, or of all topics below a prefix.
  *
  * The era of a topic is its number of purges, and each task stores the era in which it was enqueued. The first commit
- * of a purge raises the era. From then on, workers get no task of an earlier era, and counts exclude them.
- * `finishPurge` then cancels those tasks in steps. If the server dies meanwhile, the next owner finishes the purge.
+ * of a purge raises the era. From then on, workers get no task of an earlier era, and counts exclude the waiting
+ * ones. `finishPurge` then cancels those tasks in steps. If the server dies meanwhile, the next owner finishes the
+ * purge.
  *
  * That commit also stores the call's idempotency key. A retry with the same key only finishes the purge. Raising the
  * era again would cancel the tasks that were acknowledged since the first try.
@@ -52,7 +53,11 @@ export async function purgeTopics(
       throw error;
     });
     // The purge is already durable. So if cancelling its tasks fails, the call succeeds, and a service finishes it.
-    await finishPurge(engine, topic).catch(() => finishLater([topic]));
+    await finishPurge(engine, topic).catch((error: unknown) => {
+      finishLater([topic]);
+      // Fails if running tasks may be left. Unlike waiting tasks, they stay in the counts until they are cancelled.
+      if (engine.state.topics.get(topic)?.hasLeases) throw partlyDone(error);
+    });
   };
   stopIfAborted(signal);
   if (!isPrefix(checkTopics(name))) return purgeTopic(name, forget);

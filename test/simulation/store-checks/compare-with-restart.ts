@@ -76,5 +76,9 @@ async function tasksOf(queue: Queue, topic: string): Promise<readonly (readonly 
     after = page.after;
   }
   // Look up each task by id as well: that call reads the cache, whereas the listing reads the store.
-  return Promise.all(tasks.map(async ({ id }) => [id, await queue.task(topic, id).catch(codeOf)] as const));
+  const lookUp = (id: string) => queue.task(topic, id).catch(codeOf);
+  const answers = new Map(await Promise.all(tasks.map(async ({ id }) => [id, await lookUp(id)] as const)));
+  // So many calls at once can overload a server with tiny budgets. A single call must succeed.
+  for (const [id, answer] of answers) if (answer === 'busy') answers.set(id, await lookUp(id));
+  return [...answers];
 }
