@@ -16,10 +16,10 @@ import type { LeasedTask, LeaseRequest } from '../api/queue.ts';
 import { checkLease } from '../api/validate.ts';
 import { ALL_TIERS, ANSWER_BYTES, TIERS } from '../core/bounds.ts';
 import { QueueError } from '../core/errors.ts';
-import { InFlight } from '../core/in-flight.ts';
 import { heapBytesOf, type Payload, parsingBytes } from '../core/json.ts';
 import { KNOBS } from '../core/knobs.ts';
 import { isPrefetchOnly } from '../core/quota.ts';
+import { RunningWork } from '../core/running-work.ts';
 import { PEER_TIMEOUT_MS } from './peer-client.ts';
 import { type Selection, Selections, type Watch, type WatchedPeer } from './ready-task-watch.ts';
 
@@ -98,7 +98,7 @@ export class LeaseFanOut {
   /**
    * The work that `untilIdle` waits for: lease calls, peers' answers that come too late for their call, and releases.
    */
-  readonly #running = new InFlight();
+  readonly #running = new RunningWork();
   /**
    * The index of the server to ask first, for each combination of topics and priorities. One shared index would be
    * unfair. With two servers and alternating calls for topics A and B, the calls for A would always begin at the same

@@ -1,6 +1,6 @@
 import type { FastifyInstance } from 'fastify';
 import type { ErrorCode } from '../core/errors.ts';
-import type { InFlight } from '../core/in-flight.ts';
+import type { RunningWork } from '../core/running-work.ts';
 import type { Presence } from './delivery/presence.ts';
 import type { Metrics } from './observability/metrics.ts';
 import type { ReadinessCheck } from './observability/readiness.ts';
@@ -28,7 +28,7 @@ export interface RouteContext {
   readonly budgets: Budgets;
   readonly answers: SlowReaders;
   /** The running lease calls, their answers that are not yet sent, and the releases of undelivered tasks. */
-  readonly deliveries: InFlight;
+  readonly deliveries: RunningWork;
   readonly log: HttpLogger | null;
   /** Whether the server is shutting down, and refuses new work. */
   readonly isStopping: () => boolean;

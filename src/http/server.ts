@@ -6,8 +6,8 @@ import type { Keyring } from '../api/keys.ts';
 import { silentLogger, throttledWarnings } from '../api/logger.ts';
 import type { Queue } from '../api/queue.ts';
 import { definedFields } from '../core/fields.ts';
-import { InFlight } from '../core/in-flight.ts';
 import { REFUSALS } from '../core/refusals.ts';
+import { RunningWork } from '../core/running-work.ts';
 import type { PeerAnswers } from '../core/wire.ts';
 import type { App, HttpLogger, RouteContext } from './app.ts';
 import { controlAccess } from './auth/access.ts';
@@ -163,7 +163,7 @@ export async function createServer(queue: Queue, options: ServerOptions = {}): P
     waits,
     budgets,
     answers,
-    deliveries: new InFlight(),
+    deliveries: new RunningWork(),
     log,
     isStopping: () => stopping !== null,
     connections: new Connections(app.server, budgets),

@@ -478,3 +478,12 @@ test('Q10: leases are small while many leased rows wait to be parsed', async ({ 
   expect(queue.status().leased).toBeGreaterThan(2_000);
   expect(queue.status().leased).toBeLessThan(2_500);
 });
+
+test.each([1, 2, 3, 4])('a rollback of commit %d restores the blocks that the expirer has not read', async (commit) => {
+  const server = await started();
+  await server.queue.enqueue('a', [...tasksOf(1), ...tasksOf(600, { ttlMs: 1_000 })]);
+  await server.restart();
+  server.store.failCommit(commit);
+  for (let second = 0; second < 5; second++) await server.pass(1_000);
+  expect(server.queue.status()).toMatchObject({ expired: 600, ready: 1 });
+});

@@ -37,6 +37,7 @@ function fieldsOf(topic: Topic) {
       ...columns,
       open: open && [...open].sort((a, b) => a - b).map((id) => [id, open.timeOf(id)]),
       retries: open?.nextRetries(100),
+      unreadBlocks: expiries?.unread,
       expiries: expiries && [...expiries].map((block) => [block, expiries.timeOf(block)]),
     }));
   const prefixes = [];

@@ -175,9 +175,11 @@ export class CompletionScanner implements Service {
 
   /** Lets the scan go on after a log whose tasks are unavailable or damaged. Rethrows any other error. */
   #skipUnreadable(log: CheckpointRow, error: unknown): Findings {
-    const { warn } = this.#context;
+    const { engine, warn } = this.#context;
     // Skips the log, because its owner is deleting the content that this server was reading.
     if (isNotOwner(error)) return NO_FINDINGS;
+    // A stopping queue closes its store, which is no fault.
+    if (engine.scheduler.waiters.isStopped) return NO_FINDINGS;
     if (error instanceof StoreUnavailableError) {
       warn({ err: toQueueError(error), topic: log.topic }, 'failed to scan an unavailable topic; will retry');
       return NO_FINDINGS;

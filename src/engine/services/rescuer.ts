@@ -60,7 +60,7 @@ export class Rescuer {
    * @param schedules the names of overdue schedules
    */
   async rescue(suspects: readonly Suspect[], schedules: readonly string[] = []): Promise<void> {
-    const { engine, warn, sleep } = this.#context;
+    const { engine, log, sleep } = this.#context;
     const first = await this.#examine(suspects, schedules);
     if (first.size === 0) return;
     await sleep(CONFIRM_MS);
@@ -71,7 +71,10 @@ export class Rescuer {
       if (engine.state.topics.get(topic)?.damage) continue;
       // Restarts the system timer behind each timer queue, because losing one may have caused this fault.
       for (const [, timer] of this.#systemTimers) timer.rearm();
-      warn({ topic, repair: kind, what }, 'repaired a fault that the completion scanner found; please report this bug');
+      log.warn(
+        { topic, repair: kind, what },
+        'repaired a fault that the completion scanner found; please report this bug',
+      );
       await countRepair(engine, kind).catch(this.#skipUnreadable);
     }
   }

@@ -1,5 +1,5 @@
 /** Tracks running work, so that a graceful stop can wait for it. */
-export class InFlight {
+export class RunningWork {
   readonly #running = new Set<Promise<unknown>>();
 
   /** Tracks `work` until it settles, and returns its outcome. */
