@@ -29,7 +29,7 @@ import { isSettled } from '../state/task-row.ts';
 import type { Log } from '../state/topic.ts';
 import { cancelPurged } from '../state/transitions.ts';
 import { isNotOwner, partlyDone, stopIfAborted } from '../store-errors.ts';
-import { acrossTopics } from './across-topics.ts';
+import { acrossTopics, concernsDamage } from './across-topics.ts';
 import { changeTopic } from './configure.ts';
 import { changePrefix, withAllPrefixes } from './prefix-settings.ts';
 
@@ -54,6 +54,8 @@ export async function purgeTopics(
     });
     // The purge is already durable. So if cancelling its tasks fails, the call succeeds, and a service finishes it.
     await finishPurge(engine, topic).catch((error: unknown) => {
+      // The service could not finish a damaged topic either.
+      if (concernsDamage(error)) throw error;
       finishLater([topic]);
       // Fails if running tasks may be left. Unlike waiting tasks, they stay in the counts until they are cancelled.
       if (engine.state.topics.get(topic)?.hasLeases) throw partlyDone(error);

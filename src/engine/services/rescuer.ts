@@ -4,7 +4,8 @@
  * A symptom is overdue work that no service is handling. A busy or paused server shows symptoms for a moment. So the
  * rescuer examines twice, and repairs only a symptom that has not changed in between.
  *
- * Correct code never needs a repair. The server logs and counts each repair, and the simulator treats it as a failure.
+ * Correct code never needs a repair. The server counts each repair, and logs it with a throttle. The simulator treats
+ * a repair as a failure.
  */
 
 import { PartitionUnavailableError, StoreDamagedError } from '../../storage/store.ts';
@@ -60,7 +61,7 @@ export class Rescuer {
    * @param schedules the names of overdue schedules
    */
   async rescue(suspects: readonly Suspect[], schedules: readonly string[] = []): Promise<void> {
-    const { engine, log, sleep } = this.#context;
+    const { engine, warn, sleep } = this.#context;
     const first = await this.#examine(suspects, schedules);
     if (first.size === 0) return;
     await sleep(CONFIRM_MS);
@@ -71,10 +72,7 @@ export class Rescuer {
       if (engine.state.topics.get(topic)?.damage) continue;
       // Restarts the system timer behind each timer queue, because losing one may have caused this fault.
       for (const [, timer] of this.#systemTimers) timer.rearm();
-      log.warn(
-        { topic, repair: kind, what },
-        'repaired a fault that the completion scanner found; please report this bug',
-      );
+      warn({ topic, repair: kind, what }, 'repaired a fault that the completion scanner found; please report this bug');
       await countRepair(engine, kind).catch(this.#skipUnreadable);
     }
   }
