@@ -213,3 +213,13 @@ test.each([true, false])('a purge that meets damage says so, and purges the othe
   await expect(queue.purge('p/*')).rejects.toMatchObject({ code: 'topic-damaged' });
   expect((await queue.topic('p/b0299')).counts.ready).toBe(0);
 });
+
+test('a purge that meets an unreadable task quarantines the topic', async () => {
+  const server = await started();
+  await fill(server.queue, ['a'], 10);
+  const queue = await server.restart();
+  server.store.failTasksOf('a', new StoreDamagedError('the payload is missing'));
+  await expect(queue.purge('a')).rejects.toMatchObject(damaged);
+  await server.pass(1);
+  await expect(queue.enqueue('a', { payload: 1 })).rejects.toMatchObject(damaged);
+});

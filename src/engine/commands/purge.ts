@@ -54,9 +54,9 @@ export async function purgeTopics(
     });
     // The purge is already durable. So if cancelling its tasks fails, the call succeeds, and a service finishes it.
     await finishPurge(engine, topic).catch((error: unknown) => {
-      // The service could not finish a damaged topic either.
-      if (concernsDamage(error)) throw error;
       finishLater([topic]);
+      // Reports damage. The service meets it too, and quarantines the topic.
+      if (concernsDamage(error)) throw error;
       // Fails if running tasks may be left. Unlike waiting tasks, they stay in the counts until they are cancelled.
       if (engine.state.topics.get(topic)?.hasLeases) throw partlyDone(error);
     });
