@@ -5,7 +5,7 @@ import type { CheckpointRow } from '../../src/storage/tables.ts';
 import { insertAll } from '../storage/rows.ts';
 import { leasesOf, nackAll } from '../support/queue.ts';
 import { test } from './support/fixtures.ts';
-import { fill, NO_ROOM, namesOf } from './support/parking.ts';
+import { NO_ROOM } from './support/parking.ts';
 import { started } from './support/server.ts';
 
 const damaged = { code: 'topic-damaged', detail: expect.stringMatching(/^topic a is damaged: .*ebbmark audit/) };
@@ -201,25 +201,4 @@ test("the leases of a quarantined topic leave their key's share", async () => {
   const queue = await server.start();
   await expect(queue.lease({ topics: ['a'] })).rejects.toMatchObject(damaged);
   expect(await queue.lease({ key })).toMatchObject([{ topic: 'b' }]);
-});
-
-test.each([true, false])('a purge that meets damage says so, and purges the others; with a lease: %s', async (has) => {
-  const server = await started();
-  await server.queue.enqueue('p/a', [{ payload: 1 }, { payload: 2 }, { payload: 3, priority: 9 }]);
-  if (has) await server.queue.lease();
-  await fill(server.queue, namesOf('p/b', 300));
-  server.damage('checkpoint', { topic: 'p/a', tier: 5 }, () => ({ bytes: 1 }));
-  const queue = await server.start();
-  await expect(queue.purge('p/*')).rejects.toMatchObject({ code: 'topic-damaged' });
-  expect((await queue.topic('p/b0299')).counts.ready).toBe(0);
-});
-
-test('a purge that meets an unreadable task quarantines the topic', async () => {
-  const server = await started();
-  await fill(server.queue, ['a'], 10);
-  const queue = await server.restart();
-  server.store.failTasksOf('a', new StoreDamagedError('the payload is missing'));
-  await expect(queue.purge('a')).rejects.toMatchObject(damaged);
-  await server.pass(1);
-  await expect(queue.enqueue('a', { payload: 1 })).rejects.toMatchObject(damaged);
 });

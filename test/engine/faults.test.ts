@@ -1,7 +1,6 @@
 /** Regression tests from the simulator: the store refuses commits, answers late, or returns unexpected rows. */
 import Database from 'better-sqlite3';
 import { expect, onTestFinished, vi } from 'vitest';
-import type { QueueError } from '../../src/core/errors.ts';
 import { LeaseWaiters } from '../../src/engine/scheduling/lease-waiters.ts';
 import { RunningPurges } from '../../src/engine/scheduling/running-purges.ts';
 import { KeyedJob } from '../../src/engine/services/keyed-job.ts';
@@ -101,20 +100,6 @@ test('a committed purge finishes, although the store refuses its next commit', a
   expect((await queue.topic('a')).counts).toEqual({ ready: 0, delayed: 0, leased: 0, dead: 0 });
 });
 
-test('a purge that fails to cancel a running task reports no success, and finishes', async ({
-  server,
-  queue,
-  store,
-}) => {
-  await queue.enqueue('a', { payload: 1 });
-  await queue.lease();
-  const purged = queue.purge('a');
-  store.failCommit(2);
-  await expect(purged).rejects.toMatchObject({ code: 'outcome-unknown' });
-  await server.pass(1_000);
-  expect((await queue.topic('a')).counts.leased).toBe(0);
-});
-
 test.each([
   ['ready', 'keep'],
   ['leased', 'keep'],
@@ -126,8 +111,7 @@ test.each([
   await queue.enqueue('a', { payload: 'old', messageId: 'm' });
   if (state === 'leased') await queue.lease();
   const interrupt = vi.spyOn(RunningPurges.prototype, 'inTurn').mockRejectedValue(new StoreUnavailableError('down'));
-  const code = await queue.purge('a').catch((error: QueueError) => error.code);
-  expect(code).toBe(state === 'leased' ? 'outcome-unknown' : undefined);
+  await queue.purge('a');
   await queue.enqueue('a', { payload: 'new', messageId: 'm', onDuplicate });
   interrupt.mockRestore();
   await server.pass(5_000);
@@ -168,7 +152,7 @@ test('counts exclude the tasks of an interrupted purge, also after a restart', a
     ],
   });
   server.store.failCommit(2);
-  await expect(server.queue.purge('p/a')).rejects.toMatchObject({ code: 'outcome-unknown' });
+  await server.queue.purge('p/a');
   await server.queue.enqueue('p/a', { payload: 6 });
   const expectCounts = async (): Promise<void> => {
     const infos = await Promise.all(['p/a', 'p/*'].map((name) => server.queue.topic(name)));

@@ -4,9 +4,6 @@ import type { Engine } from '../engine.ts';
 import { isDamageError } from '../state/state.ts';
 import { partlyDone } from '../store-errors.ts';
 
-/** Whether an error reports a quarantined topic, or an unreadable row. */
-export const concernsDamage = (error: unknown): boolean => isDamageError(error) || error instanceof StoreDamagedError;
-
 /**
  * Runs a command on many topics. If one topic is damaged, the command continues with the others.
  * @param run must pass the error of each topic to `deferDamage`
@@ -21,7 +18,7 @@ export async function acrossTopics(
   let damage: unknown;
   try {
     await run((error) => {
-      if (!concernsDamage(error)) throw error;
+      if (!isDamageError(error) && !(error instanceof StoreDamagedError)) throw error;
       damage ??= error;
     });
     // Commits even if nothing has changed. Only a commit proves that no other server has taken the topics over.

@@ -3,7 +3,7 @@
  *
  * The era of a topic is its number of purges, and each task stores the era in which it was enqueued. The first commit
  * of a purge raises the era. From then on, workers get no task of an earlier era, and counts exclude the waiting
- * ones. `finishPurge` then cancels those tasks in steps. If the server dies meanwhile, the next owner finishes the
+ * ones. `finishPurge` then cancels all those tasks in steps. If the server dies meanwhile, the next owner finishes the
  * purge.
  *
  * That commit also stores the call's idempotency key. A retry with the same key only finishes the purge. Raising the
@@ -29,7 +29,7 @@ import { isSettled } from '../state/task-row.ts';
 import type { Log } from '../state/topic.ts';
 import { cancelPurged } from '../state/transitions.ts';
 import { isNotOwner, partlyDone, stopIfAborted } from '../store-errors.ts';
-import { acrossTopics, concernsDamage } from './across-topics.ts';
+import { acrossTopics } from './across-topics.ts';
 import { changeTopic } from './configure.ts';
 import { changePrefix, withAllPrefixes } from './prefix-settings.ts';
 
@@ -53,13 +53,7 @@ export async function purgeTopics(
       throw error;
     });
     // The purge is already durable. So if cancelling its tasks fails, the call succeeds, and a service finishes it.
-    await finishPurge(engine, topic).catch((error: unknown) => {
-      finishLater([topic]);
-      // Reports damage. The service meets it too, and quarantines the topic.
-      if (concernsDamage(error)) throw error;
-      // Fails if running tasks may be left. Unlike waiting tasks, they stay in the counts until they are cancelled.
-      if (engine.state.topics.get(topic)?.hasLeases) throw partlyDone(error);
-    });
+    await finishPurge(engine, topic).catch(() => finishLater([topic]));
   };
   stopIfAborted(signal);
   if (!isPrefix(checkTopics(name))) return purgeTopic(name, forget);

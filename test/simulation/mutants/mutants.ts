@@ -300,8 +300,8 @@ export const MUTANTS: readonly Mutant[] = [
   one(
     'purge-given-up',
     'a purge is not resumed after a store error',
-    'finishLater([topic]);\n      // Reports damage',
-    '// Reports damage',
+    'catch(() => finishLater([topic]));',
+    'catch(() => {});',
     { test: 'test/engine/faults.test.ts' },
   ),
   // ── cursors and trimming ──────────────────────────────────────────────────────────────────────────────────────
