@@ -17,8 +17,8 @@ import { type ServerQueue, Servers } from './world/servers.ts';
 
 /** The number of tenants, or of peers, that come and go in one round. */
 const VISITORS = 12;
-/** A leak grows in each round. A bounded count can rise twice in a row by chance. */
-const ROUNDS = 4;
+/** A leak grows in each round. A bounded count can rise three times in a row by chance. */
+const ROUNDS = 6;
 /** With more shards, the bounded number of rounds in the cached feeds would vary by the size of a leak. */
 const CLUSTER = { shards: 2, topicBytes: 0, timeScale: 30, budgets: { cacheBytes: 0, spareTopics: 0 } };
 /** These grow up to fixed limits that this test does not reach. */
