@@ -72,6 +72,7 @@ CREATE TABLE IF NOT EXISTS ebbmark.checkpoint (
   leased bigint,                       -- The number of leased tasks.
   purged_ready bigint,                 -- How many of the ready tasks a purge has yet to cancel. Callers do not see them.
   purged_delayed bigint,               -- The same for the delayed tasks.
+  purged_leased bigint,                -- The same for the leased tasks.
   bytes bigint,                        -- The size of the ready and delayed tasks.
   large_bytes bigint,                  -- No task row below large_until is larger than this. It bounds the memory of a read.
   large_until bigint,                  -- Each task row from this id on is at most 4 KiB.

@@ -67,6 +67,7 @@ CREATE TABLE checkpoint (
   leased INTEGER NOT NULL,             -- The number of leased tasks.
   purged_ready INTEGER NOT NULL,       -- How many of the ready tasks a purge has yet to cancel. Callers do not see them.
   purged_delayed INTEGER NOT NULL,     -- The same for the delayed tasks.
+  purged_leased INTEGER NOT NULL,      -- The same for the leased tasks.
   bytes INTEGER NOT NULL,              -- The size of the ready and delayed tasks.
   large_bytes INTEGER NOT NULL,        -- No task row below large_until is larger than this. It bounds the memory of a read.
   large_until INTEGER NOT NULL,        -- Each task row from this id on is at most 4 KiB.

@@ -2,7 +2,7 @@
 
 import { entryFault, laneOf, waitingDueAt } from '../engine/parking/index-entries.ts';
 import { nextTick } from '../engine/scheduling/scheduler.ts';
-import { trackSize } from '../engine/state/checkpoints.ts';
+import { purgedCountOf, trackSize } from '../engine/state/checkpoints.ts';
 import { areCursorsInOrder } from '../engine/state/invariants.ts';
 import { openRangesOf } from '../engine/state/open-tasks.ts';
 import { changed, dueTime, isOpen, isSettled, isUntouched, taskBytes } from '../engine/state/task-row.ts';
@@ -173,7 +173,7 @@ async function count(audit: Audit, stored: StoredLog): Promise<Tally> {
       if (isUntouched(row)) tally.wakeAt = Math.min(tally.wakeAt ?? due, due);
       else openDueAt = Math.min(openDueAt ?? due, due);
     }
-    for (const { dueAt } of await purgedAmong(audit, rows)) tally[dueAt === null ? 'purgedReady' : 'purgedDelayed']++;
+    for (const row of await purgedAmong(audit, rows)) tally[purgedCountOf(row)]++;
   }
   return { counts: tally, first, end: gaps.end, untouched, front, unsettled, uncovered, openDueAt, gap: gaps.finish() };
 }
@@ -201,12 +201,12 @@ async function write(
   });
 }
 
-const COUNTS = ['ready', 'delayed', 'leased', 'purgedReady', 'purgedDelayed', 'bytes'] as const;
+const COUNTS = ['ready', 'delayed', 'leased', 'purgedReady', 'purgedDelayed', 'purgedLeased', 'bytes'] as const;
 type Counts = {
   -readonly [C in (typeof COUNTS)[number] | 'wakeAt' | 'readySince' | 'largeBytes' | 'largeUntil']: CheckpointRow[C];
 };
 const NO_COUNTS: Readonly<Counts> = {
-  ...{ ready: 0, delayed: 0, leased: 0, purgedReady: 0, purgedDelayed: 0 },
+  ...{ ready: 0, delayed: 0, leased: 0, purgedReady: 0, purgedDelayed: 0, purgedLeased: 0 },
   ...{ bytes: 0, wakeAt: null, readySince: null, largeBytes: 0, largeUntil: 0 },
 };
 

@@ -100,7 +100,7 @@ async function sumsOf(store: AuditableStore, isSelected: (prefix: string) => boo
 function addLog(row: Draft, log: CheckpointRow): void {
   row[log.tier === DEAD_TIER ? 'dead' : 'ready'] += log.ready - log.purgedReady;
   row.delayed += log.delayed - log.purgedDelayed;
-  row.leased += log.leased;
+  row.leased += log.leased - log.purgedLeased;
   if (row.prefix !== '*') return;
   row.lanes |= 1 << log.lane!;
   row.timersFrom = earlier(row.timersFrom, log.timerAt);

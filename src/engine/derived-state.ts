@@ -28,7 +28,7 @@ import {
   canAdvanceScan,
   countNameOf,
 } from './state/checkpoints.ts';
-import { assertCheckpoint, invariant } from './state/invariants.ts';
+import { assertCheckpoint, assertComplete, invariant } from './state/invariants.ts';
 import type { RowChange, StateObserver } from './state/state.ts';
 import { isFailure, isPurged, isSettled } from './state/task-row.ts';
 import { configOf, type Log, type Topic } from './state/topic.ts';
@@ -153,12 +153,14 @@ export class DerivedState implements StateObserver {
     const { scheduler, leases, env } = this.#engine;
     const open = loaded?.open.size ? loaded.open : null;
     if (log.topic.settings.ordered) open?.sortRetriesById();
-    for (const row of loaded?.leased ?? []) leases.add(log, row);
-    assertCheckpoint(log.toRow(), log, open?.size ?? 0);
-    invariant(!loaded?.hasSkippedTask, log.toRow(), 'the scan cursor has passed a task that was never leased');
-    invariant(!loaded?.lacksLastTask, log.toRow(), `the next id is ${log.nextId}, but the task before it is missing`);
-    invariant(areMarksValid(log.trimMarks, log.nextId), log.toRow(), 'the trim marks of a checkpoint are unreadable');
-    open?.noteLoad(log.toRow());
+    for (const task of loaded?.leased ?? []) leases.add(log, task);
+    const row = log.toRow();
+    assertComplete(row);
+    assertCheckpoint(row, log, open?.size ?? 0);
+    invariant(!loaded?.hasSkippedTask, row, 'the scan cursor has passed a task that was never leased');
+    invariant(!loaded?.lacksLastTask, row, `the next id is ${log.nextId}, but the task before it is missing`);
+    invariant(areMarksValid(log.trimMarks, log.nextId), row, 'the trim marks of a checkpoint are unreadable');
+    open?.noteLoad(row);
     // Assigns these read-only fields without the undo log. No decision has seen the log yet, so there is nothing to
     // roll back.
     Object.assign(log, { open });
@@ -173,7 +175,8 @@ export class DerivedState implements StateObserver {
     if (row.era === era) return;
     const counts = topic.counts();
     for (const log of topic.logs) applyPurge(state, log);
-    for (const name of ['ready', 'delayed', 'dead'] as const) state.editPrefixes(topic).add(name, -counts[name]);
+    for (const name of ['ready', 'delayed', 'leased', 'dead'] as const)
+      state.editPrefixes(topic).add(name, -counts[name]);
   }
 
   #onTaskChanged(change: TaskChange): void {

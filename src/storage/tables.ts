@@ -77,6 +77,7 @@ const DEFINITIONS = {
       leased: ['integer', 'The number of leased tasks.'],
       purgedReady: ['integer', 'How many of the ready tasks a purge has yet to cancel. Callers do not see them.'],
       purgedDelayed: ['integer', 'The same for the delayed tasks.'],
+      purgedLeased: ['integer', 'The same for the leased tasks.'],
       bytes: ['integer', 'The size of the ready and delayed tasks.'],
       largeBytes: ['integer', 'No task row below large_until is larger than this. It bounds the memory of a read.'],
       largeUntil: ['integer', 'Each task row from this id on is at most 4 KiB.'],

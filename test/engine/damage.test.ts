@@ -21,6 +21,7 @@ const topicWith = (settings: string) => ({
 
 test.each<[string, Partial<CheckpointRow>]>([
   ['cursors that are out of order', { completionCursor: 2 }],
+  ['a cursor that is null', { completionCursor: null as never }],
   ['a negative count', { ready: -1 }],
   ['a cursor far beyond the end', { scanCursor: 2 ** 40 }],
   ['a cursor beyond a waiting task', { scanCursor: 2 }],

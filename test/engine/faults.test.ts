@@ -118,6 +118,14 @@ test.each([
   expect(await queue.lease({ max: 2 })).toMatchObject([{ payload: 'new' }]);
 });
 
+test('counts exclude a running task that an interrupted purge has not cancelled yet', async ({ queue }) => {
+  await queue.enqueue('p/a', { payload: 1 });
+  await queue.lease();
+  vi.spyOn(RunningPurges.prototype, 'inTurn').mockRejectedValue(new StoreUnavailableError('down'));
+  await queue.purge('p/a');
+  for (const name of ['p/a', 'p/*']) expect((await queue.topic(name)).counts.leased).toBe(0);
+});
+
 test('within the dedup window, a task of an interrupted purge is reported as settled', async ({ queue }) => {
   const task = { payload: 1, messageId: 'm' };
   await queue.enqueue('a', task);

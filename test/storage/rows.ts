@@ -60,6 +60,7 @@ export const log = (topic: string, tier: number): CheckpointRow => ({
   leased: 2,
   purgedReady: 2,
   purgedDelayed: 1,
+  purgedLeased: 0,
   bytes: 2 ** 41,
   wakeAt: 1_700_000_000_000,
   largeBytes: 5_000,

@@ -2,9 +2,8 @@
  * A purge cancels all tasks of a topic, or of all topics below a prefix.
  *
  * The era of a topic is its number of purges, and each task stores the era in which it was enqueued. The first commit
- * of a purge raises the era. From then on, workers get no task of an earlier era, and counts exclude the waiting
- * ones. `finishPurge` then cancels all those tasks in steps. If the server dies meanwhile, the next owner finishes the
- * purge.
+ * of a purge raises the era. From then on, workers get no task of an earlier era, and counts exclude them.
+ * `finishPurge` then cancels those tasks in steps. If the server dies meanwhile, the next owner finishes the purge.
  *
  * That commit also stores the call's idempotency key. A retry with the same key only finishes the purge. Raising the
  * era again would cancel the tasks that were acknowledged since the first try.
@@ -130,7 +129,7 @@ async function cancelAllPurged(engine: Engine, name: string): Promise<void> {
     await (log.tier === DELAYED_TIER ? cancelDelayed(engine, log) : cancelReady(engine, log));
   await engine.execute(() => {
     const topic = state.topic(name);
-    if (topic.logs.some((log) => log.purgedReady + log.purgedDelayed > 0)) checkRollback();
+    if (topic.logs.some((log) => log.purgedReady + log.purgedDelayed + log.purgedLeased > 0)) checkRollback();
     if (topic.era === era && topic.row?.purging === 1) changeTopic(state, topic, topic.own, { purging: 0 });
   });
 }

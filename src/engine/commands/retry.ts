@@ -168,7 +168,7 @@ export function releaseFollowers(engine: Engine, topic: Topic, first: TaskRow, b
  * decision cannot release that many (Q10). This happens only if a topic becomes ordered while many tasks are leased.
  */
 const leasesInOrder = ({ leases }: Engine, topic: Topic): readonly Lease[] =>
-  topic.counts().leased > ORDERED_LEASE_TASKS ? [] : [...leases.of(topic)];
+  topic.leasedRows > ORDERED_LEASE_TASKS ? [] : [...leases.of(topic)];
 
 /** Returns the columns of a released task. A release does not count as an attempt. */
 const released = (row: TaskRow, reason: string | null, now: number): Pick<TaskRow, 'attempt' | 'history'> => ({

@@ -257,7 +257,7 @@ function taskBytesOf(state: State, { kind, token: { place } }: Item, counted: Se
   const rowBytes = largeBytesOf(state.topics, place);
   if (counted.has(place.topic) || (kind !== 'nack' && kind !== 'release')) return rowBytes;
   const [topic, bytes] = [state.topic(place.topic), rowBytes + HISTORY_SHARE * KNOBS.stepBytes];
-  const leased = topic.settings.ordered ? topic.counts().leased : 0;
+  const leased = topic.settings.ordered ? topic.leasedRows : 0;
   if (leased <= 1 || leased > ORDERED_LEASE_TASKS) return bytes;
   counted.add(topic.name);
   return leased * bytes;

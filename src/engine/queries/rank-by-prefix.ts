@@ -144,7 +144,7 @@ function readStats({ logs }: Topic, stats: TopicStats): void {
     }
     stats.ready += log.ready - log.purgedReady;
     stats.delayed += log.delayed - log.purgedDelayed;
-    stats.leased += log.leased;
+    stats.leased += log.leased - log.purgedLeased;
     stats.bytes += log.bytes;
     if (log.readySince !== null && log.readySince < stats.readySince) stats.readySince = log.readySince;
     if (log.leasedAt !== null && log.leasedAt > stats.leasedAt) stats.leasedAt = log.leasedAt;

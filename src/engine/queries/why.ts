@@ -220,8 +220,8 @@ function limitBlocker(
     case 'maxInFlight':
       return {
         code: 'in-flight-limit',
-        detail: `The limit of tasks in flight is reached: ${topic.counts().leased} of ${settings.maxInFlight}.`,
-        remedy: `It ends when one is settled or its lease runs out, ${set(String(topic.counts().leased + 1))}`,
+        detail: `The limit of tasks in flight is reached: ${topic.leasedRows} of ${settings.maxInFlight}.`,
+        remedy: `It ends when one is settled or its lease runs out, ${set(String(topic.leasedRows + 1))}`,
       };
     case 'minIntervalMs':
       return {

@@ -50,12 +50,13 @@ export function applyDelayedChange(state: State, log: Log, before: DelayedRow | 
   draft.wakeAt = null;
 }
 
-/** Counts all waiting tasks of a log as purged. It runs when a purge raises the topic's era. */
+/** Counts all unsettled tasks of a log as purged. It runs when a purge raises the topic's era. */
 export function applyPurge(state: State, log: Log): void {
-  if (log.ready + log.delayed === 0) return;
+  if (log.ready + log.delayed + log.leased === 0) return;
   const draft = state.edit(log);
   draft.purgedReady = log.ready;
   draft.purgedDelayed = log.delayed;
+  draft.purgedLeased = log.leased;
 }
 
 /** Moves both cursors as far as the cached rows allow. */
@@ -84,11 +85,16 @@ export function canAdvanceScan(log: Log): boolean {
 export const countNameOf = (row: TaskRow): 'ready' | 'delayed' | 'leased' =>
   row.status === 'leased' ? 'leased' : row.dueAt === null ? 'ready' : 'delayed';
 
+const PURGED_COUNTS = { ready: 'purgedReady', delayed: 'purgedDelayed', leased: 'purgedLeased' } as const;
+
+/** Returns the checkpoint column in which a purged task is counted too, until it is cancelled. */
+export const purgedCountOf = (row: TaskRow) => PURGED_COUNTS[countNameOf(row)];
+
 function count(draft: CheckpointDraft, topic: Topic, row: TaskRow, by: 1 | -1): void {
   if (isSettled(row)) return;
   addToCount(draft, countNameOf(row), by);
   if (row.status === 'ready') draft.bytes += by * taskBytes(row);
-  if (isPurged(topic, row)) draft[row.dueAt === null ? 'purgedReady' : 'purgedDelayed'] += by;
+  if (isPurged(topic, row)) draft[purgedCountOf(row)] += by;
 }
 
 /** Records a large task in its log's `largeBytes` and `largeUntil`, so that reads of the log fetch fewer rows. */

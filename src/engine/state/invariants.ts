@@ -7,7 +7,7 @@
  * All other topics go on.
  */
 import type { CheckpointRow, TaskRow } from '../../storage/tables.ts';
-import { DELAYED_TIER } from '../../storage/tables.ts';
+import { DELAYED_TIER, TABLES } from '../../storage/tables.ts';
 import { isSettled } from './task-row.ts';
 
 export class InvariantViolation extends Error {
@@ -40,6 +40,17 @@ export function assertCheckpoint(before: CheckpointRow, after: Checkpoint, open:
   throw new InvariantViolation(before.topic, `${fault} in the checkpoint ${values}, with ${open} open tasks`);
 }
 
+const INTEGER_COLUMNS = Object.entries(TABLES.checkpoint.columns).flatMap(([name, [type]]) =>
+  type === 'integer' ? (name as keyof CheckpointRow) : [],
+);
+
+/** Asserts that a loaded checkpoint lacks no number. On Cassandra, any cell can be null, and `0 <= null` holds. */
+export function assertComplete(row: CheckpointRow): void {
+  const missing = INTEGER_COLUMNS.find((column) => !Number.isInteger(row[column]));
+  if (missing !== undefined)
+    throw new InvariantViolation(row.topic, `the checkpoint of tier ${row.tier} has no ${missing}`);
+}
+
 export const areCursorsInOrder = ({ trimmed, completionCursor, scanCursor, nextId }: Checkpoint): boolean =>
   0 <= trimmed && trimmed <= completionCursor && completionCursor <= scanCursor && scanCursor <= nextId;
 
@@ -54,14 +65,16 @@ function cursorFault(before: Checkpoint, after: Checkpoint): string | null {
   return hasMovedBack ? 'a cursor has moved back' : null;
 }
 
+const isPartOf = (part: number, whole: number): boolean => 0 <= part && part <= whole;
+
 function countFault(checkpoint: Checkpoint, open: number): string | null {
   const { tier, completionCursor, scanCursor, nextId, ready, delayed, leased, bytes } = checkpoint;
   if (!(ready >= 0 && delayed >= 0 && leased >= 0 && bytes >= 0)) return 'a count is negative';
   // Detects a `ready` count that is wrongly 0. With that count, `advanceCursors` would skip all waiting tasks.
   if (ready + delayed === 0 && bytes !== 0) return 'waiting tasks have bytes, but are not counted';
-  const { purgedReady, purgedDelayed } = checkpoint;
-  if (!(0 <= purgedReady && purgedReady <= ready && 0 <= purgedDelayed && purgedDelayed <= delayed))
-    return 'the counts of purged tasks do not match the waiting tasks';
+  const { purgedReady, purgedDelayed, purgedLeased } = checkpoint;
+  if (!(isPartOf(purgedReady, ready) && isPartOf(purgedDelayed, delayed) && isPartOf(purgedLeased, leased)))
+    return 'the counts of purged tasks do not match the unsettled tasks';
   // The checkpoint of delayed tasks has neither ids nor open tasks.
   if (tier === DELAYED_TIER) return null;
   if (open > scanCursor - completionCursor) return 'more tasks are open than lie between the cursors';

@@ -17,7 +17,7 @@ export const isSettled = ({ status }: Task): boolean => status !== 'ready' && st
 
 /** Whether the task was purged, but its row is not cancelled yet. */
 export const isPurged = (topic: { readonly era: number }, { status, era }: Task): boolean =>
-  status === 'ready' && era < topic.era;
+  (status === 'ready' || status === 'leased') && era < topic.era;
 
 /** Whether the task waits for its first lease in this log. */
 export const isUntouched = (row: TaskRow): boolean => row.status === 'ready' && row.leasedAt === null;

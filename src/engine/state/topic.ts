@@ -49,6 +49,7 @@ export class Log {
   readonly leased: number = 0;
   readonly purgedReady: number = 0;
   readonly purgedDelayed: number = 0;
+  readonly purgedLeased: number = 0;
   readonly bytes: number = 0;
   readonly largeBytes: number = 0;
   readonly largeUntil: number = 0;
@@ -138,6 +139,7 @@ export class Log {
       leased: this.leased,
       purgedReady: this.purgedReady,
       purgedDelayed: this.purgedDelayed,
+      purgedLeased: this.purgedLeased,
       bytes: this.bytes,
       largeBytes: this.largeBytes,
       largeUntil: this.largeUntil,
@@ -310,7 +312,7 @@ export class Topic {
       else {
         counts.ready += log.ready - log.purgedReady;
         counts.delayed += log.delayed - log.purgedDelayed;
-        counts.leased += log.leased;
+        counts.leased += log.leased - log.purgedLeased;
       }
     }
     return counts;
@@ -322,6 +324,11 @@ export class Topic {
    */
   get readyRows(): number {
     return this.logs.reduce((sum, { tier, ready }) => sum + (tier < TIERS ? ready : 0), 0);
+  }
+
+  /** Like `readyRows`, for the leased rows. They count against `maxInFlight`. */
+  get leasedRows(): number {
+    return this.logs.reduce((sum, { leased }) => sum + leased, 0);
   }
 
   get unsettled(): number {
@@ -393,12 +400,12 @@ export class Topic {
     if (waitsFor(this) !== null || this.isBehindPurge) return NO_LEASES;
     if (!hasLimits(this.settings)) return UNLIMITED;
     const settings = settingsBy(clock, this.settings);
-    return allowanceOf(this.limitState(clock), this.counts().leased, settings, clock.monotonic());
+    return allowanceOf(this.limitState(clock), this.leasedRows, settings, clock.monotonic());
   }
 
   /** The limits that prevent a lease now, each with the monotonic time at which it ends. */
   closedBy(clock: Clock): ReturnType<typeof closedBy> {
-    return closedBy(this.limitState(clock), this.counts().leased, settingsBy(clock, this.settings), clock.monotonic());
+    return closedBy(this.limitState(clock), this.leasedRows, settingsBy(clock, this.settings), clock.monotonic());
   }
 
   limitState(clock: Clock): LimitState {

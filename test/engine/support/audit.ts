@@ -58,7 +58,7 @@ async function auditIndexes(store: MemoryStore): Promise<readonly string[]> {
       topics: new Set(below.filter(isActive).map(({ topic }) => topic)).size,
       ready: sum(below, (log) => (log.tier === TIERS ? 0 : log.ready - log.purgedReady)),
       delayed: sum(below, (log) => log.delayed - log.purgedDelayed),
-      leased: sum(below, (log) => log.leased),
+      leased: sum(below, (log) => log.leased - log.purgedLeased),
       dead: sum(below, (log) => (log.tier === TIERS ? log.ready - log.purgedReady : 0)),
     };
     for (const [name, count] of Object.entries(found) as [keyof typeof found, number][]) {
