@@ -86,10 +86,16 @@ type Effect =
  * - `refuse`: only keys for all topics can call it.
  */
 type Placement =
+  | { readonly route: 'topic'; readonly scope: 'topic'; readonly params: readonly [Param, ...Param[]] }
   | {
-      readonly route: 'topic' | 'topic-or-prefix';
+      readonly route: 'topic-or-prefix';
       readonly scope: 'topic';
       readonly params: readonly [Param, ...Param[]];
+      /**
+       * Whether a call on a prefix stores settings for it. Each API key has a quota of such settings, because every
+       * server holds them in memory (Q10). It can be a function of the call's arguments.
+       */
+      readonly storesSettings: boolean | ((...args: never[]) => boolean);
     }
   | { readonly route: 'all'; readonly scope: 'filter' | 'custom' | 'refuse' }
   | { readonly route: 'meta' | 'leases' | 'custom' | 'server'; readonly scope: 'custom' | 'refuse' };
@@ -118,6 +124,12 @@ export function withIdempotencyKey(
   const at = operation.params?.length ?? 0;
   const options = args[at] as { readonly idempotencyKey?: string };
   return args.with(at, { ...options, idempotencyKey: options.idempotencyKey ?? newKey() });
+}
+
+export function storesSettings(operation: Operation, args: readonly unknown[]): boolean {
+  if (operation.route !== 'topic-or-prefix') return false;
+  const { storesSettings: stores } = operation;
+  return typeof stores === 'function' ? stores(...(args as never[])) : stores;
 }
 
 export const isBulk = (operation: Operation): boolean => operation.writes && operation.bulk === true;

@@ -8,7 +8,7 @@ import { ANY_ROLE, OBSERVERS, type Operation } from './operation.ts';
 // biome-ignore format: one line for each group of columns
 const CHANGES_SETTINGS = {
   roles: ['admin'], params: [TOPIC_OR_PREFIX], output: S.TopicInfo, errors: ['topic-invalid', 'settings-conflict', 'store-full', 'outcome-unknown'],
-  route: 'topic-or-prefix', scope: 'topic', writes: true, repeatable: true,
+  route: 'topic-or-prefix', scope: 'topic', writes: true, repeatable: true, storesSettings: true,
 } as const;
 
 // biome-ignore format: one line for each group of columns
@@ -23,13 +23,13 @@ export const TOPIC_OPERATIONS = {
     summary: 'Read the counts and settings of a topic, or the sums of all topics with a prefix',
     http: 'GET /v1/topics/:topic', tag: 'topics', roles: ANY_ROLE,
     params: [TOPIC_OR_PREFIX], query: S.TopicQuery, output: S.TopicInfo, errors: ['topic-invalid', 'topic-not-found'],
-    route: 'topic-or-prefix', scope: 'topic', writes: false,
+    route: 'topic-or-prefix', scope: 'topic', writes: false, storesSettings: false,
   },
   drained: {
     summary: 'Wait until a topic or a prefix has no ready, delayed or leased tasks',
     http: null,
     params: [TOPIC_OR_PREFIX], query: S.DrainedOptions, output: Flag('False: the wait ended first.'), errors: ['topic-invalid'],
-    route: 'topic-or-prefix', scope: 'topic', writes: false, waits: 'timeoutMs',
+    route: 'topic-or-prefix', scope: 'topic', writes: false, storesSettings: false, waits: 'timeoutMs',
   },
   configure: {
     summary: 'Change the settings of a topic or a prefix',
@@ -56,13 +56,14 @@ export const TOPIC_OPERATIONS = {
     http: 'DELETE /v1/topics/:topic', tag: 'topics', roles: ['admin'],
     params: [TOPIC_OR_PREFIX], query: S.PurgeQuery, errors: ['topic-invalid', 'topic-not-found', 'outcome-unknown'],
     route: 'topic-or-prefix', scope: 'topic', writes: true, repeatable: true, bulk: true,
+    storesSettings: (_topic: string, { forget }: Infer<typeof S.PurgeQuery>) => forget === true,
   },
   redrive: {
     summary: 'Make the dead letters of a topic or a prefix ready again, with new attempts',
     http: 'POST /v1/admin/topics/:topic/redrive', tag: 'admin', roles: ['admin'],
     params: [TOPIC_OR_PREFIX], body: S.RedriveRequest, optionalBody: true, output: S.RedriveResult,
     errors: ['topic-invalid', 'topic-not-found', 'outcome-unknown'],
-    route: 'topic-or-prefix', scope: 'topic', writes: true, bulk: true,
+    route: 'topic-or-prefix', scope: 'topic', writes: true, bulk: true, storesSettings: false,
     // A retry is safe only without `limit` and `ids`. With `limit`, it could redrive a second batch. With `ids`, it
     // would report the tasks that the first call redrove as refused.
     repeatable: (_topic: string, { limit, ids }: Infer<typeof S.RedriveRequest>) => limit === undefined && ids === undefined,

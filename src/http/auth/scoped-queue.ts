@@ -20,7 +20,7 @@ import {
   OPERATIONS,
   type QueueOperation,
 } from '../../api/operations/index.ts';
-import { takesOptions } from '../../api/operations/operation.ts';
+import { storesSettings, takesOptions } from '../../api/operations/operation.ts';
 import { QueueBase } from '../../api/operations/queue-base.ts';
 import type {
   EnqueueOptions,
@@ -54,14 +54,6 @@ const NO_LEASE = '';
  * any is stored, so this bounds the overshoot.
  */
 const PARALLEL_PREFIX_CHANGES = 16;
-
-/**
- * Whether a call on a prefix such as `crawl/*` stores settings for that prefix. Each API key has a quota of such
- * settings, because every server holds them in memory (Q10).
- */
-const storesSettings = (name: QueueOperation, [, options]: readonly unknown[]): boolean =>
-  ['configure', 'pause', 'resume'].includes(name) ||
-  (name === 'purge' && (options as { forget?: boolean }).forget === true);
 
 export class ScopedQueue extends QueueBase implements TopicQueue {
   readonly #queue: TopicQueue;
@@ -97,7 +89,7 @@ export class ScopedQueue extends QueueBase implements TopicQueue {
       case 'topic': {
         const topic = args[0] as string;
         if (operation.writes) this.#checkWritable(topic);
-        if (isPrefix(topic) && storesSettings(name, args))
+        if (isPrefix(topic) && storesSettings(operation, args))
           return this.#prefixChanges.run(() =>
             this.checkPrefixQuota(topic).then(() => invoke(this.#queue, name, args)),
           );
