@@ -203,7 +203,7 @@ export async function* pagesOf<T extends Paged>(
   table: T,
   runtime?: Pick<Runtime, 'timer'>,
 ): AsyncGenerator<readonly PageRow<T>[]> {
-  const limit = table === 'schedule' ? KNOBS.schedulePageRows : store.shards > 1 ? KNOBS.sharedPageRows : 1_000;
+  const limit = table === 'schedule' ? KNOBS.schedulePageRows : isRemote(store) ? KNOBS.sharedPageRows : 1_000;
   const read = async (after: KeyOf<T>, tries = PAGE_RETRY.tries): Promise<Page<T>> => {
     try {
       return await store.readPage(table, after, limit);
@@ -223,6 +223,9 @@ export async function* pagesOf<T extends Paged>(
 export class OutcomeUnknownError extends Error {
   override readonly name = 'OutcomeUnknownError';
 }
+
+/** Whether a store is in another process. Only such a store has several shards. */
+export const isRemote = ({ shards }: Pick<Store, 'shards'>): boolean => shards > 1;
 
 /** Another server has taken the shards of this one. */
 export class FencedError extends Error {

@@ -14,6 +14,7 @@ import { parentPrefixOf } from '../../core/names.ts';
 import {
   type DelayedPage,
   delayedPage,
+  isRemote,
   PartitionTimeoutError,
   type Store,
   StoreUnavailableError,
@@ -320,7 +321,7 @@ export class Loader {
    */
   #batchesOf(names: readonly string[]): readonly (readonly string[])[] {
     const { store, isTenantActive } = this.#context;
-    if (store.shards > 1 && isTenantActive()) return [...Map.groupBy(names, parentPrefixOf).values()];
+    if (isRemote(store) && isTenantActive()) return [...Map.groupBy(names, parentPrefixOf).values()];
     return names.length === 0 ? [] : [names];
   }
 
@@ -328,7 +329,7 @@ export class Loader {
     const refused: string[] = [];
     const load = () => loadIsolated(names, String, (some) => this.#loadTopics(some, refused));
     const reads = Math.min(KNOBS.prefixesPerStep, names.length * (1 + prefixesOf(names[0]!).length));
-    const loading = (this.#context.store.shards > 1 ? this.#batchReads.run(names[0]!, reads, load) : load())
+    const loading = (isRemote(this.#context.store) ? this.#batchReads.run(names[0]!, reads, load) : load())
       .then(() => {
         if (refused.length > 0) throw new TopicsUnavailableError(refused, new StoreUnavailableError(TOO_MANY_LOADS));
       })
@@ -357,7 +358,7 @@ export class Loader {
             loaded.bytes += sizeIfLarge(state.residents.cache.adopt(table, key, rows[index] ?? null));
         },
       );
-    const maxBytes = Math.min(loaded.maxBytes, KNOBS.stepBytes, store.shards > 1 ? KNOBS.transferBytes : Infinity);
+    const maxBytes = Math.min(loaded.maxBytes, KNOBS.stepBytes, isRemote(store) ? KNOBS.transferBytes : Infinity);
     const loadOfTopics = (some: readonly never[]) => locateDamage(some, load);
     for (let from = 0; from < keys.length && (from === 0 || loaded.bytes < loaded.maxBytes);) {
       const step = withinBytes(keys.slice(from), (key) => this.#largeBytesOfKey(table, key), maxBytes);
@@ -410,7 +411,7 @@ export class Loader {
    * window, which limits the bytes in flight.
    */
   #transfer<T>(topic: string, bytes: number, read: () => Promise<T>): Promise<T> {
-    if (this.#context.store.shards === 1 || bytes < KNOBS.leastReservedBytes) return read();
+    if (!isRemote(this.#context.store) || bytes < KNOBS.leastReservedBytes) return read();
     return this.#window.run(topic, bytes, read);
   }
 
@@ -419,7 +420,7 @@ export class Loader {
    * logs can begin their reads together. So once the loop's turn is long, each further read waits for a step (Q10).
    */
   #readPage<T>(topic: string, bytes: number, read: () => Promise<T>): Promise<T> {
-    if (this.#context.store.shards > 1) return this.#transfer(topic, bytes, read);
+    if (isRemote(this.#context.store)) return this.#transfer(topic, bytes, read);
     return this.yieldIfTurnIsLong(topic)?.then(read) ?? read();
   }
 
@@ -575,7 +576,7 @@ export class Loader {
   /** Reads the rows of prefixes. A remote store needs a request for each, so it is read in steps (Q10). */
   async #readInSteps(keys: readonly KeyOf<'prefixCount'>[]): Promise<readonly (PrefixCountRow | null)[]> {
     const { store } = this.#context;
-    const size = store.shards > 1 ? KNOBS.prefixesPerStep : keys.length;
+    const size = isRemote(store) ? KNOBS.prefixesPerStep : keys.length;
     const rows: (PrefixCountRow | null)[] = [];
     while (rows.length < keys.length) {
       if (rows.length > 0) await this.#turn(keys[rows.length]!.prefix);

@@ -2,6 +2,7 @@
 
 import { QueueError } from '../../core/errors.ts';
 import { KNOBS } from '../../core/knobs.ts';
+import { isRemote } from '../../storage/store.ts';
 import { fire, setScheduleTimers } from '../commands/cron-schedules.ts';
 import { refreshPrefixes } from '../commands/prefix-settings.ts';
 import { finishPurge } from '../commands/purge.ts';
@@ -130,10 +131,9 @@ export function createServices(context: ServiceContext) {
       ? every(KNOBS.runRecorderMs, 'record the runs of schedules', () => recordRuns(context, rescuer))
       : null,
     completionScanner: env.scanner === false ? null : new CompletionScanner(context, env.scanner ?? {}, rescuers),
-    prefixRefresher:
-      store.shards > 1
-        ? every(KNOBS.prefixRefreshMs, 'read the settings of prefixes', () => run(() => refreshPrefixes(engine, log)))
-        : null,
+    prefixRefresher: isRemote(store)
+      ? every(KNOBS.prefixRefreshMs, 'read the settings of prefixes', () => run(() => refreshPrefixes(engine, log)))
+      : null,
     // Not wrapped in `run`: a stopping queue need not wait for `reclaim`, because closing the store aborts it.
     spaceReclaimer: file === null ? null : every(60_000, 'free the space of deleted tasks', () => file.reclaim()),
   };

@@ -10,7 +10,7 @@
  * too large for the commit of a remote store, the call fails instead.
  */
 import { KNOBS } from '../../core/knobs.ts';
-import { type Change, type Store, StoreUnavailableError } from '../../storage/store.ts';
+import { type Change, isRemote, type Store, StoreUnavailableError } from '../../storage/store.ts';
 import { contentBytes, type Task, type TaskRow } from '../../storage/tables.ts';
 import { CacheMiss, type WriteRequest } from '../state/cache-miss.ts';
 
@@ -65,14 +65,14 @@ export class ContentWriteAhead {
       }
     }
     const isOverdue = pending !== undefined && this.#monotonic() - pending.since > MAX_WAIT_MS;
-    // Fails an overdue call only on a remote store (`shards > 1`), because local writes cannot time out.
-    if (isOverdue && this.#store.shards > 1 && changes.some(hasLargeContent))
+    // Fails an overdue call only on a remote store, because local writes cannot time out.
+    if (isOverdue && isRemote(this.#store) && changes.some(hasLargeContent))
       throw new StoreUnavailableError(`a large value has waited for more than ${MAX_WAIT_MS} ms behind other ones`);
     const writing = this.#store.writeAhead?.(changes);
     if (writing == null) return null;
     const written = writing.written.catch(() => {});
     (pending ?? this.#register(call, changes)).release = () => void written.then(() => writing.release());
-    return { written: this.#store.shards > 1 ? writing.written : written, isOwn: true };
+    return { written: isRemote(this.#store) ? writing.written : written, isOwn: true };
   }
 
   /**

@@ -8,7 +8,7 @@ import assert from 'node:assert';
 import type { Environment } from '../../api/environment.ts';
 import { QueueError } from '../../core/errors.ts';
 import { KNOBS } from '../../core/knobs.ts';
-import { FencedError, type Store, StoreUnavailableError } from '../../storage/store.ts';
+import { FencedError, isRemote, type Store, StoreUnavailableError } from '../../storage/store.ts';
 import type { Commit, State } from '../state/state.ts';
 
 /** How long callers wait for a commit before they get `outcome-unknown`. The store may still apply the commit later. */
@@ -63,7 +63,7 @@ interface CommitEvents {
 }
 
 export class GroupCommit {
-  /** Whether the store is in another process. This is inferred: only a remote store has several shards. */
+  /** Whether the store is in another process. */
   readonly isRemote: boolean;
   readonly #store: Store;
   readonly #state: State;
@@ -84,7 +84,7 @@ export class GroupCommit {
   #fenced: FencedError | null = null;
 
   constructor(store: Store, state: State, env: CommitEnvironment, on: CommitEvents) {
-    this.isRemote = store.shards > 1;
+    this.isRemote = isRemote(store);
     this.#store = store;
     this.#state = state;
     this.#env = env;
