@@ -70,8 +70,8 @@ async function checkChunks(audit: Audit, page: readonly AnyTask[]): Promise<read
 
 /** Returns the tasks that were purged, but are not cancelled yet. @param tasks must belong to the same topic */
 export async function purgedAmong<T extends AnyTask>(audit: Audit, tasks: readonly T[]): Promise<readonly T[]> {
-  const waiting = tasks.find(({ status }) => status === 'ready');
-  const [topic] = waiting === undefined ? [] : await audit.store.read('topic', [{ topic: waiting.topic }]);
+  const unsettled = tasks.find(({ status }) => status === 'ready' || status === 'leased');
+  const [topic] = unsettled === undefined ? [] : await audit.store.read('topic', [{ topic: unsettled.topic }]);
   return topic == null ? [] : tasks.filter((task) => isPurged(topic, task));
 }
 
