@@ -118,11 +118,12 @@ test.each([
   expect(await queue.lease({ max: 2 })).toMatchObject([{ payload: 'new' }]);
 });
 
-test('counts exclude a running task that an interrupted purge has not cancelled yet', async ({ queue }) => {
+test('a running task counts as cancelled although its purge was interrupted', async ({ queue }) => {
   await queue.enqueue('p/a', { payload: 1 });
-  await queue.lease();
+  const [task] = await queue.lease();
   vi.spyOn(RunningPurges.prototype, 'inTurn').mockRejectedValue(new StoreUnavailableError('down'));
   await queue.purge('p/a');
+  expect(await queue.task('p/a', task!.id)).toMatchObject({ state: 'cancelled', leaseUntil: null });
   for (const name of ['p/a', 'p/*']) expect((await queue.topic(name)).counts.leased).toBe(0);
 });
 

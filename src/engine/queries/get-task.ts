@@ -136,7 +136,7 @@ export function infoOf(topic: Topic, task: AnyTask, now: number): TaskInfo {
 
 /** Why a task has ended. A purged or expired task has no stored reason until a service updates its row. */
 const reasonOf = (task: AnyTask, state: TaskState): string | null =>
-  task.status !== 'ready' || state === 'dead' ? task.reason : state === 'expired' ? EXPIRED_REASON : PURGED_REASON;
+  task.status === state || state === 'dead' ? task.reason : state === 'expired' ? EXPIRED_REASON : PURGED_REASON;
 
 function attemptsOf(task: AnyTask): readonly AttemptInfo[] {
   const { history, status, attempt, worker, leasedAt, leaseUntil, changedAt, reason } = task;

@@ -23,7 +23,7 @@ import { invariant } from './invariants.ts';
 import type { State } from './state.ts';
 import { largeBytesAt } from './steps.ts';
 import { type AnyTask, parsePlace, parseTaskId, placeIdOf, placeOf } from './task-id.ts';
-import { changed, successor } from './task-row.ts';
+import { changed, isPurged, successor } from './task-row.ts';
 import type { Topic } from './topic.ts';
 
 /** With `tier`, a task goes to the end of that log. With `dueAt`, it goes to the delayed tasks. */
@@ -337,8 +337,8 @@ function taskAt(
 
 /** Returns the state that callers see. A purged or expired task counts as ended even before its row has changed. */
 export function stateOf(topic: Topic, task: AnyTask, now: number): TaskState {
+  if (isPurged(topic, task)) return 'cancelled';
   if (task.status !== 'ready') return task.status === 'moved' ? 'ready' : task.status;
-  if (task.era < topic.era) return 'cancelled';
   if (!isDelayed(task) && task.tier === DEAD_TIER) return 'dead';
   if (task.expiresAt !== null && task.expiresAt <= now) return 'expired';
   return task.dueAt !== null ? 'delayed' : 'ready';
