@@ -3,7 +3,7 @@
 import { entryFault, laneOf, waitingDueAt } from '../engine/parking/index-entries.ts';
 import { nextTick } from '../engine/scheduling/scheduler.ts';
 import { purgedCountOf, trackSize } from '../engine/state/checkpoints.ts';
-import { areCursorsInOrder } from '../engine/state/invariants.ts';
+import { areCursorsInOrder, missingColumnsOf } from '../engine/state/invariants.ts';
 import { openRangesOf } from '../engine/state/open-tasks.ts';
 import { changed, dueTime, isOpen, isSettled, isUntouched, taskBytes } from '../engine/state/task-row.ts';
 import { areMarksValid } from '../engine/state/trim-marks.ts';
@@ -48,7 +48,7 @@ export async function checkLog(audit: Audit, stored: StoredLog): Promise<void> {
   const { log } = stored;
   const { topic, tier, nextId, scanCursor, completionCursor } = log;
   const tally = await count(audit, stored);
-  const faults = [...orderFaults(log)];
+  const faults = [...missingFaults(log), ...orderFaults(log)];
   const isOutdated = tally.end > nextId;
   if (isOutdated) faults.push(['cursor-order', `there is a task ${tally.end - 1}, but the next id is ${nextId}`]);
   if (tally.untouched !== null && tally.untouched < scanCursor) {
@@ -117,6 +117,7 @@ export async function checkDelayed(audit: Audit, log: CheckpointRow): Promise<vo
     from = delayedAfter(page.at(-1)!);
   }
   const faults = [
+    ...missingFaults(log),
     ...orderFaults(log),
     ...markFaults(log),
     ...countFaults(log, tally),
@@ -189,7 +190,8 @@ async function write(
   if (faults.length === 0 && ofEntries === null) return;
   for (const [rule, detail] of faults) audit.report(rule, { topic, tier }, detail, null);
   if (ofEntries !== null) audit.report('unlisted-log', { topic, tier }, ofEntries, null);
-  const row = { ...log, ...patch, openRanges: null, version: log.version + 1 };
+  const zeros = Object.fromEntries(missingColumnsOf(log).map((column) => [column, 0]));
+  const row = { ...log, ...zeros, ...patch, openRanges: null, version: log.version + 1 };
   // Drops invalid `trimMarks`, which record when tasks were settled. The retention of those tasks then starts anew.
   if (!areMarksValid(row.trimMarks, row.completionCursor)) row.trimMarks = null;
   // Sets the timer to now. So the next owner loads the topic at once, and corrects its index entries.
@@ -211,6 +213,9 @@ const NO_COUNTS: Readonly<Counts> = {
 };
 
 const NO_CURSORS = { nextId: 0, scanCursor: 0, completionCursor: 0, trimmed: 0 };
+
+const missingFaults = (log: CheckpointRow): readonly [Rule, string][] =>
+  missingColumnsOf(log).map((column) => ['partial-checkpoint', `it has no ${column}`]);
 
 function orderFaults(log: CheckpointRow): readonly [Rule, string][] {
   const { tier, trimmed, completionCursor, scanCursor, nextId } = log;

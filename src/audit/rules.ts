@@ -5,6 +5,7 @@ import type { Rules } from './report.ts';
 /** The group and the description of each rule. docs/audit.md explains them. */
 export const RULES = {
   'missing-checkpoint': ['lost', 'a log has tasks but no checkpoint, so no server loads it'],
+  'partial-checkpoint': ['lost', 'a checkpoint lacks a number, so its topic is quarantined'],
   'unlisted-log': ['lost', 'an index lacks a log with tasks, so no server loads it in time'],
   'missing-tasks': ['lost', 'ids were given out, but their tasks are missing'],
   'partial-row': ['lost', 'a row has only the later changes of its task or schedule, so servers cannot read it'],

@@ -29,15 +29,15 @@ export async function checkTasks<T extends AnyTask>(audit: Audit, page: readonly
 
 /**
  * Checks that no task has a higher `era` (count of purges) than its topic. A purge cancels only tasks below the topic's
- * new era, so the next purge would miss such a task.
+ * new era, so the next purge would miss such a task. A missing era is a fault too, because it would count as purged.
  */
 async function checkEras(audit: Audit, page: readonly AnyTask[]): Promise<readonly AnyTask[]> {
-  const afterPurge = page.find(({ era }) => era > 0);
+  const afterPurge = page.find(({ era }) => era !== 0);
   if (afterPurge === undefined) return page;
   const [{ topic }, rows] = [afterPurge, [...page]];
   const era = (await audit.store.read('topic', [{ topic }]))[0]?.era ?? 0;
   for (const [index, before] of page.entries()) {
-    if (before.era <= era || isSettled(before)) continue;
+    if ((Number.isInteger(before.era) && before.era <= era) || isSettled(before)) continue;
     audit.report('lost-purge', { topic, uid: before.uid }, `its era is ${before.era}, and the topic's is ${era}`, null);
     rows[index] = changed(before, { era });
     await audit.repair({ table: tableOf(before), before, after: rows[index] } as Change);

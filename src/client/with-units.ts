@@ -18,7 +18,7 @@ export type WithUnits<Options> = {
   [K in keyof Options]:
     | Options[K]
     | (undefined extends Options[K] ? undefined : never)
-    | (K extends `${string}Ms` | SettingOf<'duration'>
+    | (K extends `${string}Ms`
         ? Duration
         : K extends 'runAt' | SettingOf<'time'>
           ? Date
@@ -62,7 +62,7 @@ function plainValue(name: string, value: unknown): unknown {
   const isRate = settingType(name) === 'rate';
   if (typeof value === 'object' && (isRate || name === 'ifOwn')) return value && withoutUnits(value);
   if (typeof value !== 'string') return value;
-  if (!isRate && !name.endsWith('Ms') && settingType(name) !== 'duration') return value;
+  if (!isRate && !name.endsWith('Ms')) return value;
   const parsed = isRate ? parseRate(value) : parseDuration(value);
   if (parsed !== null) return parsed;
   throw isRate

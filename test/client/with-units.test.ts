@@ -11,3 +11,8 @@ test('a new topic setting takes a Date or a rate because of its row alone', () =
   const plain = withoutUnits({ closedFrom: new Date(7), retryRate: '3/s' });
   expect(plain).toEqual({ closedFrom: 7, retryRate: { tasks: 3, perMs: 1_000, burst: 3 } });
 });
+
+test('the name of each duration setting ends with Ms, by which the clients and the CLI recognise it', () => {
+  const durations = Object.entries(TOPIC_SETTINGS).filter(([, { type }]) => type === 'duration');
+  expect(durations.filter(([name]) => !name.endsWith('Ms'))).toEqual([]);
+});

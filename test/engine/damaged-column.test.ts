@@ -1,6 +1,8 @@
 /** A wrong number in the checkpoint of a busy log is harmless, is repaired, or quarantines its topic. */
 import { expect, test } from 'vitest';
+import { auditStore } from '../../src/audit/audit.ts';
 import { DEAD_TIER } from '../../src/core/bounds.ts';
+import { INTEGER_COLUMNS } from '../../src/engine/state/invariants.ts';
 import { DELAYED_TIER, TABLES } from '../../src/storage/tables.ts';
 import { withPayloads } from '../support/queue.ts';
 import { NO_ROOM } from './support/parking.ts';
@@ -63,4 +65,21 @@ test.each(CASES)('a wrong $column in tier $tier', async ({ tier, column }) => {
     expect.soft([...new Set(found)].sort(), what).toEqual(UNFINISHED);
     await queue.stop();
   }
+});
+
+const NULLABLE = CASES.filter(({ column }) => INTEGER_COLUMNS.some((name) => name === column));
+
+test.each(NULLABLE)('a null $column in tier $tier quarantines its topic until a repair', async ({ tier, column }) => {
+  const server = await filled();
+  server.damage('checkpoint', { topic: 'p/a', tier }, () => ({ [column]: null }));
+  await expect((await server.start()).lease({ topics: ['p/a'] })).rejects.toMatchObject({ code: 'topic-damaged' });
+  await server.queue.stop();
+
+  await auditStore(server.openStore({}), { repair: true });
+  expect((await auditStore(server.openStore({}), { repair: false })).rules).toEqual([]);
+  const queue = await server.start();
+  await server.pass(60_000);
+  await server.pass(60_000);
+  const tasks = await queue.lease({ topics: ['p/a'], max: 10 });
+  expect(tasks.map(({ payload }) => payload).sort()).toEqual(UNFINISHED);
 });

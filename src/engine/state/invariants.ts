@@ -40,13 +40,17 @@ export function assertCheckpoint(before: CheckpointRow, after: Checkpoint, open:
   throw new InvariantViolation(before.topic, `${fault} in the checkpoint ${values}, with ${open} open tasks`);
 }
 
-const INTEGER_COLUMNS = Object.entries(TABLES.checkpoint.columns).flatMap(([name, [type]]) =>
+/** The columns of a checkpoint that always have a number. */
+export const INTEGER_COLUMNS = Object.entries(TABLES.checkpoint.columns).flatMap(([name, [type]]) =>
   type === 'integer' ? (name as keyof CheckpointRow) : [],
 );
 
-/** Asserts that a loaded checkpoint lacks no number. On Cassandra, any cell can be null, and `0 <= null` holds. */
+/** The `INTEGER_COLUMNS` that a checkpoint lacks. On Cassandra, any cell can be null, and `0 <= null` holds. */
+export const missingColumnsOf = (row: CheckpointRow): readonly string[] =>
+  INTEGER_COLUMNS.filter((column) => !Number.isInteger(row[column]));
+
 export function assertComplete(row: CheckpointRow): void {
-  const missing = INTEGER_COLUMNS.find((column) => !Number.isInteger(row[column]));
+  const [missing] = missingColumnsOf(row);
   if (missing !== undefined)
     throw new InvariantViolation(row.topic, `the checkpoint of tier ${row.tier} has no ${missing}`);
 }
