@@ -36,6 +36,7 @@ const KEEP_READING_MS = 500;
 /** The most feeds that may pause before they read ahead, as a share of `KNOBS.selections`. */
 const READ_AHEAD_SHARE = 1 / 4;
 
+type ReadyLog = Pick<Log, 'tier' | 'ready' | 'purgedReady' | 'lane'>;
 type Request = Selection & Pick<CheckedLease, 'order'>;
 
 export class Feeder {
@@ -267,8 +268,9 @@ export class Feeder {
   }
 
   /** Whether a feed has finished its search without finding this log's ready tasks. Used to detect lost wake-ups. */
-  hasPassedOver(topic: string, { tier, ready, lane }: Pick<Log, 'tier' | 'ready' | 'lane'>, shard: number): boolean {
-    if (tier >= TIERS || ready <= 0 || lane === null || this.#engine.scheduler.isBackingOff(topic)) return false;
+  hasPassedOver(topic: string, { tier, ready, purgedReady, lane }: ReadyLog, shard: number): boolean {
+    if (tier >= TIERS || ready <= purgedReady || lane === null || this.#engine.scheduler.isBackingOff(topic))
+      return false;
     // Feeds do not search the shards in `shards.loaded`, because all active topics of those shards should be resident
     // and unparked. So no feed will find a parked log there.
     if (this.#engine.shards.loaded.has(shard)) return true;
@@ -281,9 +283,9 @@ export class Feeder {
    * Detects a lost wake-up. Returns a waiting lease call that no search or retry will wake, although a parked log has
    * ready tasks for it.
    */
-  strandedWaiter(topic: string, { tier, ready, lane }: Pick<Log, 'tier' | 'ready' | 'lane'>): Waiter | null {
+  strandedWaiter(topic: string, { tier, ready, purgedReady, lane }: ReadyLog): Waiter | null {
     const { scheduler, commits } = this.#engine;
-    if (tier >= TIERS || ready <= 0 || lane === null || scheduler.isBackingOff(topic)) return null;
+    if (tier >= TIERS || ready <= purgedReady || lane === null || scheduler.isBackingOff(topic)) return null;
     if (commits.isLate || scheduler.waiters.hasWoken || this.retryTimer.size > 0) return null;
     const [waiter] = scheduler.waiters.of(topic, 1 << lane);
     if (waiter === undefined) return null;
