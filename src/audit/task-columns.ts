@@ -70,7 +70,7 @@ async function checkChunks(audit: Audit, page: readonly AnyTask[]): Promise<read
 
 /** Returns the tasks that were purged, but are not cancelled yet. @param tasks must belong to the same topic */
 export async function purgedAmong<T extends AnyTask>(audit: Audit, tasks: readonly T[]): Promise<readonly T[]> {
-  const unsettled = tasks.find(({ status }) => status === 'ready' || status === 'leased');
+  const unsettled = tasks.find((task) => !isSettled(task));
   const [topic] = unsettled === undefined ? [] : await audit.store.read('topic', [{ topic: unsettled.topic }]);
   return topic == null ? [] : tasks.filter((task) => isPurged(topic, task));
 }

@@ -590,9 +590,9 @@ export class Engine {
  * - `task-settled` may report a settlement that is not durable yet.
  * - On a remote store, another server may have taken over and changed any row. A successful commit rules that out.
  */
-function revealsState(error: unknown, isShared: boolean): boolean {
-  if (!(error instanceof QueueError)) return isShared && error instanceof StoreDamagedError;
-  return isShared ? !STATELESS_ERRORS.has(error.code) : error.code === 'task-settled';
+function revealsState(error: unknown, isRemote: boolean): boolean {
+  if (!(error instanceof QueueError)) return isRemote && error instanceof StoreDamagedError;
+  return isRemote ? !STATELESS_ERRORS.has(error.code) : error.code === 'task-settled';
 }
 
 const STATELESS_ERRORS: ReadonlySet<string> = new Set([

@@ -24,7 +24,7 @@ import { existingTopic } from '../queries/topic-info.ts';
 import { forAll } from '../state/cache-miss.ts';
 import { stepsOf } from '../state/steps.ts';
 import type { AnyTask } from '../state/task-id.ts';
-import { isSettled } from '../state/task-row.ts';
+import { isPurged } from '../state/task-row.ts';
 import type { Log } from '../state/topic.ts';
 import { cancelPurged } from '../state/transitions.ts';
 import { isNotOwner, partlyDone, stopIfAborted } from '../store-errors.ts';
@@ -135,7 +135,7 @@ async function cancelAllPurged(engine: Engine, name: string): Promise<void> {
 }
 
 function cancelEarlier({ state, env }: Engine, tasks: readonly AnyTask[]): void {
-  const earlier = tasks.filter((task) => !isSettled(task) && task.era < state.topic(task.topic).era);
+  const earlier = tasks.filter((task) => isPurged(state.topic(task.topic), task));
   forAll(earlier, (row) => cancelPurged(state, row, env.now()));
 }
 

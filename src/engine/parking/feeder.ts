@@ -268,9 +268,9 @@ export class Feeder {
   }
 
   /** Whether a feed has finished its search without finding this log's ready tasks. Used to detect lost wake-ups. */
-  hasPassedOver(topic: string, { tier, ready, purgedReady, lane }: ReadyLog, shard: number): boolean {
-    if (tier >= TIERS || ready <= purgedReady || lane === null || this.#engine.scheduler.isBackingOff(topic))
-      return false;
+  hasPassedOver(topic: string, log: ReadyLog, shard: number): boolean {
+    const lane = this.#searchedLaneOf(topic, log);
+    if (lane === null) return false;
     // Feeds do not search the shards in `shards.loaded`, because all active topics of those shards should be resident
     // and unparked. So no feed will find a parked log there.
     if (this.#engine.shards.loaded.has(shard)) return true;
@@ -283,9 +283,10 @@ export class Feeder {
    * Detects a lost wake-up. Returns a waiting lease call that no search or retry will wake, although a parked log has
    * ready tasks for it.
    */
-  strandedWaiter(topic: string, { tier, ready, purgedReady, lane }: ReadyLog): Waiter | null {
+  strandedWaiter(topic: string, log: ReadyLog): Waiter | null {
     const { scheduler, commits } = this.#engine;
-    if (tier >= TIERS || ready <= purgedReady || lane === null || scheduler.isBackingOff(topic)) return null;
+    const lane = this.#searchedLaneOf(topic, log);
+    if (lane === null) return null;
     if (commits.isLate || scheduler.waiters.hasWoken || this.retryTimer.size > 0) return null;
     const [waiter] = scheduler.waiters.of(topic, 1 << lane);
     if (waiter === undefined) return null;
@@ -332,6 +333,11 @@ export class Feeder {
 
   stop(): void {
     this.retryTimer.stop();
+  }
+
+  /** The lane of the index in which a search should find a log now. Null: leases need not find the log. */
+  #searchedLaneOf(topic: string, { tier, ready, purgedReady, lane }: ReadyLog): number | null {
+    return tier >= TIERS || ready <= purgedReady || this.#engine.scheduler.isBackingOff(topic) ? null : lane;
   }
 
   /** The feeds that match a topic's name and ready tiers, but have not queued it. */

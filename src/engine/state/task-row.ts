@@ -16,8 +16,8 @@ export const GRACE_MS = 100;
 export const isSettled = ({ status }: Task): boolean => status !== 'ready' && status !== 'leased';
 
 /** Whether the task was purged, but its row is not cancelled yet. */
-export const isPurged = (topic: { readonly era: number }, { status, era }: Task): boolean =>
-  (status === 'ready' || status === 'leased') && era < topic.era;
+export const isPurged = (topic: { readonly era: number }, task: Task): boolean =>
+  task.era < topic.era && !isSettled(task);
 
 /** Whether the task waits for its first lease in this log. */
 export const isUntouched = (row: TaskRow): boolean => row.status === 'ready' && row.leasedAt === null;
