@@ -283,3 +283,19 @@ test('a lease passes many queued topics that are no longer leasable with few loa
   expect(await queue.lease({ topics })).toEqual([]);
   expect(loads.mock.calls.length).toBeLessThan(60);
 });
+
+test('a few old paused topics hide no urgent topics that are newer than the round', async () => {
+  const options = { topicBytes: 2_000_000 };
+  const server = await started(options);
+  const urgent = namesOf('crawl/', 3_000);
+  const paused = urgent.filter((_, index) => index % 100 === 0).map((name) => `${name}-paused`);
+  await fill(server.queue, namesOf('crawl/low-', 2_000), 1, { priority: 1 });
+  await fill(server.queue, ['crawl/0', ...paused], 1, { priority: 9 });
+  for (const name of paused) await server.queue.pause(name);
+  const request = { topics: ['crawl/*'], order: 'priority' } as const;
+  expect(await work(await restart(server, options), 1, request)).toEqual(['crawl/0']);
+  await server.pass(MINUTE);
+  await fill(server.queue, urgent, 1, { priority: 9 });
+  const leased = await work(await restart(server, options), 5, { ...request, max: 10 });
+  expect(leased.filter((name) => urgent.includes(name))).toHaveLength(50);
+});

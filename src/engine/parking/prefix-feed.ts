@@ -49,8 +49,8 @@ interface LineEntry {
 }
 
 /**
- * The result of reading an index page. `found`: it had a leasable topic. `skipped`: all its topics were too new
- * (`KNOBS.listedLaterMs`), and were left to the next scan.
+ * The result of reading an index page. `found`: it had a leasable topic. `skipped`: it had none, apart from
+ * topics that were too new (`KNOBS.listedLaterMs`), and were left to the next scan.
  */
 type PageOutcome = 'found' | 'skipped' | 'empty';
 
@@ -89,7 +89,7 @@ export class Feed {
   readonly #rounds = new Map<number, Round>();
   /** The topics that left the feed's queue with unused turns, usually because they hit a limit. See `rejoin`. */
   readonly #interrupted = new WeakMap<Topic, LineEntry>();
-  /** Whether the last `step` left a whole index page to the next scan, as too new (`KNOBS.listedLaterMs`). */
+  /** Whether the last `step` read a page with the outcome `skipped`. */
   #isSkipping = false;
   /** Whether the topics that the scan skips as too new are likely to be leasable. `#readPage` loads a few to tell. */
   #areSkippedLeasable = true;
@@ -243,29 +243,30 @@ export class Feed {
     const { entries, next } = await store.readActive(shard, lanes, round.from, limit);
     const selected = entries.filter(({ topic }) => topic.startsWith(this.prefix));
     const isLater = (at: number): boolean => at > round.startedAt + KNOBS.listedLaterMs && at <= env.now();
-    const earlier = round.isStale ? selected.filter(({ listedAt }) => !isLater(listedAt)) : selected;
     // If another scan will follow (`isStale`), this scan leaves new index entries to it (`KNOBS.listedLaterMs`).
-    // Workers could idle for minutes until then. So if the feed skips a whole page and has no topic queued, it unparks
-    // up to `room` topics of that page.
-    const skipsAll = earlier.length === 0 && selected.length > 0;
-    const admitted = skipsAll && this.line.size === 0 ? selected.slice(0, Math.max(0, this.room)) : [];
-    this.room -= admitted.length;
-    const names = [...earlier, ...admitted]
-      .map(({ topic }) => topic)
-      .filter((name) => state.prefixes.pausedPrefixOf(name) === null && !scheduler.isBackingOff(name));
-    let outcome: PageOutcome = skipsAll ? 'skipped' : 'empty';
+    // Workers could idle for minutes until then. So if the feed has no topic queued, it unparks up to `room` of them.
+    const { earlier = [], later = [] } = Object.groupBy(selected, ({ listedAt }) =>
+      round.isStale && isLater(listedAt) ? 'later' : 'earlier',
+    );
+    const mayBeLeasable = (name: string) =>
+      state.prefixes.pausedPrefixOf(name) === null && !scheduler.isBackingOff(name);
+    const admitted = new Set(later.slice(0, this.line.size > 0 ? 0 : Math.max(0, this.room)).map(({ topic }) => topic));
+    this.room -= admitted.size;
+    const names = [...earlier.map(({ topic }) => topic), ...admitted].filter(mayBeLeasable);
+    let outcome: PageOutcome = later.length > 0 ? 'skipped' : 'empty';
     const finishPage = (topics: readonly Topic[]): void => {
       if (this.#rounds.get(shard) !== round) return;
       const leasable = topics.filter((topic) => scheduler.isLeasable(topic, this.tiers));
+      const found = leasable.filter(({ name }) => !admitted.has(name));
       // Queues `newcomers` only if this page has a leasable topic too. Newcomers may have no tasks left. If the queue
       // held only such topics, the feed would stop searching with nothing to lease.
-      if (!skipsAll && leasable.length > 0 && this.#newcomerRoom > 0) this.#addNewcomers();
+      if (found.length > 0 && this.#newcomerRoom > 0) this.#addNewcomers();
       for (const topic of leasable) {
-        if (skipsAll) scheduler.admit(topic);
+        if (admitted.has(topic.name)) scheduler.admit(topic);
         else this.#addToLine(topic, round);
       }
-      if (admitted.length > 0) this.#areSkippedLeasable = leasable.length > 0;
-      else if (leasable.length > 0) outcome = 'found';
+      if (admitted.size > 0) this.#areSkippedLeasable = leasable.length > found.length;
+      if (found.length > 0) outcome = 'found';
       this.#advance(round, next);
     };
     const decide = (topics: readonly Topic[]): void => {
