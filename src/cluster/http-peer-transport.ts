@@ -137,7 +137,7 @@ export class HttpPeerTransport implements PeerTransport {
     };
     // Long polls get an unbounded pool, because one API key could fill a bounded pool and block all other keys. Two
     // other limits cap their number. The limit on client requests caps the polls of running calls.
-    // `KNOBS.idleSelections` caps the polls that stay open between lease calls.
+    // `KNOBS.idleWatches` caps the polls that stay open between lease calls.
     const isLongPoll = isPeerMethod(method) && PEER_METHODS[method].waits !== undefined;
     const pool = isLongPoll ? unboundedPool(origin, options) : boundedPool(options);
     pools.set(key, pool);

@@ -10,11 +10,17 @@ import { type Environment, whenOver } from '../api/environment.ts';
 import type { LeaseRequest } from '../api/queue.ts';
 import { ALL_TIERS, LEASE_TASKS } from '../core/bounds.ts';
 import { KNOBS } from '../core/knobs.ts';
+import { roomInShare } from '../core/quota.ts';
 import { LOST, PEER_TIMEOUT_MS } from './peer-client.ts';
 import { retryMs } from './triggered-job.ts';
 
 /** The age at which an unanswered long poll at a peer counts as lost: its wait, plus the time-out of an RPC. */
 const overdueMs = (): number => KNOBS.peerPollMs + PEER_TIMEOUT_MS;
+
+/** See `Selection.cost`. */
+const CHARACTERS_PER_WATCH = 256;
+/** One selection takes at most this share of `KNOBS.idleWatches`, so that a few of any size always fit. */
+const LARGEST_SHARE = 1 / 16;
 
 type Env = Pick<Environment, 'monotonic' | 'timer' | 'random'>;
 type Filter = Pick<LeaseRequest, 'topics' | 'priorities' | 'order' | 'key'>;
@@ -187,6 +193,15 @@ export class Selection {
     return this.#watches.size > 0;
   }
 
+  /**
+   * What the selection takes of `KNOBS.idleWatches`. A long list of topics counts as several watches, because each peer
+   * holds a copy.
+   */
+  get cost(): number {
+    const watches = this.#watches.size * Math.ceil(this.key.length / CHARACTERS_PER_WATCH);
+    return Math.min(watches, Math.max(1, KNOBS.idleWatches * LARGEST_SHARE));
+  }
+
   watchAt(peer: WatchedPeer): Watch {
     const watch = this.#watches.getOrInsertComputed(peer.name, () => new Watch(this.#env, this, peer));
     // Replaces the stored peer, because it may have announced its address since the last call.
@@ -200,12 +215,21 @@ export class Selection {
   }
 }
 
-/** A cache with one `Selection` for each lease filter. It keeps all entries in use, and evicts idle ones by LRU. */
+/**
+ * A cache with one `Selection` for each lease filter. It keeps those with running calls, and idle ones up to a budget,
+ * of which an API key gets a share (Q10).
+ *
+ * A full cache refuses a new entry, instead of evicting one that is still in use. Workers come back in a cycle, so
+ * plain LRU would evict each entry just before its next call.
+ */
 export class Selections {
   readonly #env: Env;
   readonly #all = new Map<string, Selection>();
-  /** The cached selections (lease filters) that no call is using, least recently used first. */
-  readonly #idle = new Set<Selection>();
+  /** The selections without a running call, least recently used first, each with its cost. */
+  readonly #idle = new Map<Selection, number>();
+  /** The total cost of the idle selections, by the id of their API key. */
+  readonly #costOfKeys = new Map<string | undefined, number>();
+  #totalCost = 0;
 
   constructor(env: Env) {
     this.#env = env;
@@ -221,7 +245,7 @@ export class Selections {
     };
     const key = JSON.stringify(filter);
     const selection = this.#all.getOrInsertComputed(key, () => new Selection(this.#env, key, filter));
-    this.#idle.delete(selection);
+    this.#setIdleCost(selection, 0);
     selection.calls++;
     return selection;
   }
@@ -233,10 +257,8 @@ export class Selections {
   leave(selection: Selection, isKept: boolean): void {
     selection.usedAt = this.#env.monotonic();
     if (--selection.calls > 0) return;
-    if (isKept) this.#idle.add(selection);
+    if (isKept && this.#makeRoomFor(selection)) this.#setIdleCost(selection, selection.cost);
     else this.#remove(selection);
-    const [oldest] = this.#idle;
-    if (this.#idle.size > KNOBS.idleSelections) this.#remove(oldest!);
   }
 
   /** Ends all watches, so that calls ask each peer again. */
@@ -247,6 +269,31 @@ export class Selections {
   #remove(selection: Selection): void {
     selection.closeWatches();
     this.#all.delete(selection.key);
-    this.#idle.delete(selection);
+    this.#setIdleCost(selection, 0);
   }
+
+  /** Evicts selections that are no longer in use, until this one fits. @returns whether it fits */
+  #makeRoomFor({ filter: { key }, cost }: Selection): boolean {
+    const budget = { limit: KNOBS.idleWatches, share: key?.share ?? 1 };
+    const fits = () => roomInShare(budget, this.#costOfKeys.get(key?.id) ?? 0, this.#totalCost) >= cost;
+    for (const oldest of this.#idle.keys()) {
+      if (fits() || oldest.isInUse) break;
+      this.#remove(oldest);
+    }
+    return fits();
+  }
+
+  /** @param cost 0: the selection is not idle */
+  #setIdleCost(selection: Selection, cost: number): void {
+    const id = selection.filter.key?.id;
+    const added = cost - (this.#idle.get(selection) ?? 0);
+    setOrDelete(this.#idle, selection, cost);
+    setOrDelete(this.#costOfKeys, id, (this.#costOfKeys.get(id) ?? 0) + added);
+    this.#totalCost += added;
+  }
+}
+
+function setOrDelete<K>(amounts: Map<K, number>, key: K, amount: number): void {
+  if (amount === 0) amounts.delete(key);
+  else amounts.set(key, amount);
 }

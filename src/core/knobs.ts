@@ -396,10 +396,10 @@ export const KNOBS = {
   /** How long a server waits to poll a peer again, if the peer answered early and lease calls still wait. */
   repollMs: 250,
   /**
-   * The maximum number of unused selections for which a server keeps long-polling its peers. A selection is the set of
-   * topics and priorities that a lease call asks for. Each takes a connection to each peer.
+   * The most long polls at peers that a server keeps open between lease calls. Each set of topics and priorities that
+   * workers ask for takes one at each peer, and each takes a connection.
    */
-  idleSelections: 16,
+  idleWatches: 2_048,
   /** The size of the cache that records, for each set of topics and priorities, which server a lease asks first. */
   rotationBytes: 4 * MIB,
   /**

@@ -1,6 +1,6 @@
 /** A lease call over several servers. Each server is a real queue. */
 import { once } from 'node:events';
-import { expect, test, vi } from 'vitest';
+import { describe, expect, onTestFinished, test, vi } from 'vitest';
 import type { LeaseRequest } from '../../src/api/queue.ts';
 import { Handouts } from '../../src/cluster/handouts.ts';
 import { LeaseFanOut, type Source } from '../../src/cluster/lease-fan-out.ts';
@@ -8,6 +8,7 @@ import { PEER_TIMEOUT_MS } from '../../src/cluster/peer-client.ts';
 import { ANSWER_BYTES } from '../../src/core/bounds.ts';
 import { KNOBS } from '../../src/core/knobs.ts';
 import type { EngineQueue } from '../../src/engine/engine-queue.ts';
+import { setKnobs } from '../simulation/world/knobs.ts';
 import { tasksOf, testQueue } from '../support/queue.ts';
 
 /** @param arrival delays the answers of the peer */
@@ -178,13 +179,43 @@ test('a stopping server ends a waiting call without another lease at a peer', as
   expect([await answer, calls.leases]).toEqual([[], 1]);
 });
 
-test('only the watches of the latest selections outlive their calls', async () => {
-  const { here, calls, lease } = await twoServers();
-  for (let index = 0; index < KNOBS.idleSelections + 2; index++) {
-    await here.enqueue(`${index}/t`, { payload: 1 });
-    await lease({ topics: [`${index}/*`], max: 10, waitMs: 5_000 });
+describe('between lease calls', () => {
+  async function withRoomFor(idleWatches: number) {
+    setKnobs({ idleWatches });
+    onTestFinished(() => setKnobs());
+    const { env, here, calls, lease } = await twoServers();
+    /** Leases from a prefix that only this server has tasks for. @returns whether the call has asked the peer */
+    const asksPeer = async (prefix: number, key?: LeaseRequest['key']): Promise<boolean> => {
+      const before = calls.leases;
+      await here.enqueue(`${prefix}/t`, { payload: 1 });
+      await lease({ topics: [`${prefix}/*`], max: 10, waitMs: 5_000, ...(key && { key }) });
+      return calls.leases > before;
+    };
+    const openWatches = () => calls.watches.filter(({ aborted }) => !aborted).length;
+    return { env, asksPeer, openWatches };
   }
-  expect(calls.watches.map(({ aborted }) => aborted)).toEqual([true, true, ...Array(KNOBS.idleSelections).fill(false)]);
+
+  test('a full cache of watches keeps serving its selections, although workers go round more of them', async () => {
+    const { asksPeer, openWatches } = await withRoomFor(4);
+    const asked: boolean[] = [];
+    for (let call = 0; call < 12; call++) asked.push(await asksPeer(call % 6));
+    expect(asked.slice(6)).toEqual([false, false, false, false, true, true]);
+    expect(openWatches()).toBe(4);
+  });
+
+  test('a selection that is no longer in use makes room', async () => {
+    const { env, asksPeer } = await withRoomFor(1);
+    await asksPeer(0);
+    await env.advance(KNOBS.peerPollMs);
+    expect([await asksPeer(1), await asksPeer(1)]).toEqual([true, false]);
+  });
+
+  test('one API key leaves room for the watches of another', async () => {
+    const { asksPeer } = await withRoomFor(4);
+    const [greedy, other] = ['a', 'b'].map((digit) => ({ id: digit.repeat(12), share: 0.5, limit: 1_000 }));
+    for (let prefix = 0; prefix < 8; prefix++) await asksPeer(prefix, greedy);
+    expect([await asksPeer(8, other), await asksPeer(8, other)]).toEqual([true, false]);
+  });
 });
 
 test('a watch whose connection was dropped in silence is replaced, so that it wakes the waiting call', async () => {

@@ -93,7 +93,7 @@ const SMALL: Readonly<Record<keyof Knobs, readonly number[]>> = {
   pingMs: [500],
   bulkProbeMs: [200, 2_000],
   repollMs: [50],
-  idleSelections: [0, 1],
+  idleWatches: [0, 4],
   rotationBytes: [2_000],
   handoutLeases: [150],
   journalCleanerMs: [2_000, 10_000],
