@@ -1,13 +1,13 @@
 /** After a read has timed out, reads of its partition fail at once, until a probe gets an answer. */
-import { expect, test } from 'vitest';
+import { expect, test, vi } from 'vitest';
 import { silentLogger } from '../../src/api/logger.ts';
 import { ReadBreaker } from '../../src/storage/cassandra/read-breaker.ts';
 import type { RowsQuery } from '../../src/storage/cassandra/wide-column.ts';
-import { wideTableOf } from '../../src/storage/cassandra/wide-tables.ts';
-import { PartitionTimeoutError } from '../../src/storage/store.ts';
+import { WIDE_TABLES, wideTableOf } from '../../src/storage/cassandra/wide-tables.ts';
+import { PartitionTimeoutError, StoreUnavailableError } from '../../src/storage/store.ts';
 import { MemoryDatabase } from '../simulation/wide-column/memory-database.ts';
 import { manualEnvironment } from '../support/manual-environment.ts';
-import { connectTo } from './memory-keyspace.ts';
+import { connectTo, memoryKeyspace } from './memory-keyspace.ts';
 
 /** A breaker whose first read, of these topics, has timed out. The partition of `a` hangs. */
 async function afterTimeOut(...topics: readonly string[]) {
@@ -49,4 +49,26 @@ test('probes end a minute after the last read', async () => {
   node.reads = 0;
   await env.advance(10_000);
   expect(node.reads).toBe(0);
+});
+
+test('a store fails its ping while a table is unreadable, unless tasks do not need that table', async () => {
+  const { keyspace, store } = await memoryKeyspace();
+  const { database, breaker } = keyspace;
+  const { read } = database;
+  const tolerated: string[] = [];
+  for (const table of WIDE_TABLES) {
+    const outage = vi
+      .spyOn(database, 'read')
+      .mockImplementation((query) =>
+        query.table === table ? Promise.reject(new StoreUnavailableError('no such table')) : read(query),
+      );
+    await expect(breaker.read({ table, key: {} })).rejects.toThrow('no such table');
+    await store.ping().then(
+      () => tolerated.push(table.name),
+      () => {},
+    );
+    outage.mockRestore();
+    await store.ping();
+  }
+  expect(tolerated).toEqual(['scanner', 'prefix_walk', 'history', 'schedule']);
 });

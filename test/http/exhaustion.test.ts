@@ -119,6 +119,7 @@ it.skipIf(spawnSync('prlimit').error)('refuses writes on a full disk, says so, a
   await eventually(async () => (await call('/readyz')).ready);
   await eventually(() => out().includes('"ready again"'));
   expect(out().match(/"not ready"/g)).toHaveLength(1);
+  expect(out()).toContain('refused a call because the store is unavailable');
   expect((await ack()).ack).toEqual([{ leaseId, ok: true }]);
   await enqueue('later');
   expect((await call('/v1/leases', { max: 10 })).tasks).toMatchObject([{ payload: 'ready' }, { payload: 'later' }]);

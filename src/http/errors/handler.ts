@@ -2,6 +2,7 @@
 import type { ServerResponse } from 'node:http';
 import type { Socket } from 'node:net';
 import type { FastifyReply, FastifyRequest } from 'fastify';
+import { silentLogger, throttledWarnings } from '../../api/logger.ts';
 import { QueueError } from '../../core/errors.ts';
 import type { App, HttpLogger } from '../app.ts';
 import type { Budgets } from '../overload/budgets.ts';
@@ -11,8 +12,14 @@ import { sendProblem, toQueueError } from './problem.ts';
 /** Installs the handlers for all request errors and for unknown paths. Call this before adding routes. */
 export function handleErrors(app: App, log: HttpLogger | null): void {
   const answerNotFound = notFoundHandler(app);
+  const warn = throttledWarnings(log ?? silentLogger, () => performance.now());
   app.setNotFoundHandler(answerNotFound);
   app.setErrorHandler((error, request, reply) => {
+    if (error instanceof QueueError && error.code === 'store-unavailable')
+      warn(
+        { route: request.routeOptions.url, reason: error.detail },
+        'refused a call because the store is unavailable',
+      );
     // An unknown path takes precedence over any other error.
     if (request.is404) answerNotFound(request, reply);
     else answerError(error, request, reply, log);

@@ -33,7 +33,7 @@ interface OpenBreaker {
 export class ReadBreaker {
   readonly #connection: Connection;
   readonly #open = new Map<string, OpenBreaker>();
-  /** The tables in which a read has failed since their last `checkTable`. */
+  /** The tables in which a read has failed since their last `#checkTable`. */
   readonly #suspects = new Set<WideTable>();
 
   constructor(connection: Connection) {
@@ -49,12 +49,16 @@ export class ReadBreaker {
   }
 
   /**
-   * Tests whether a whole table is unreadable, by probing `PROBED_PARTITIONS` unused partition keys. Does nothing
-   * unless a read of the table has failed since the last successful check.
-   * @throws the first probe's error, if all probes fail
+   * Tests whether any whole table is unreadable. It tests only those in which a read has failed since their last test.
+   * @param ignored tables that are not tested
+   * @throws the error of a read from an unreadable table
    */
-  async checkTable(table: WideTable): Promise<void> {
-    if (!this.#suspects.has(table)) return;
+  async checkTables(ignored: ReadonlySet<WideTable>): Promise<void> {
+    await Promise.all([...this.#suspects.difference(ignored)].map((table) => this.#checkTable(table)));
+  }
+
+  /** Probes `PROBED_PARTITIONS` unused partition keys. @throws the first probe's error, if all probes fail */
+  async #checkTable(table: WideTable): Promise<void> {
     const probe = (_: unknown, index: number) =>
       this.#connection.database.read({ table, key: unusedPartitionOf(table, index) });
     await Promise.any(Array.from({ length: PROBED_PARTITIONS }, probe)).catch(({ errors }: AggregateError) => {

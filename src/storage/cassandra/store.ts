@@ -46,8 +46,11 @@ import { RowBuffer } from './row-buffer.ts';
 import { type Shard, ShardTable } from './shard-table.ts';
 import { TableWriter } from './table-writer.ts';
 import { TokenRangeWalk } from './token-range-walk.ts';
-import { ACTIVE, HEAD_COLUMNS, META, wideTableOf } from './wide-tables.ts';
+import { HEAD_COLUMNS, META, wideTableOf } from './wide-tables.ts';
 import { FLUSH_TIMEOUT_MS, WriteBehind } from './write-behind.ts';
+
+/** A server is ready even if it cannot read these tables, because it can still enqueue, lease and settle. */
+const NOT_NEEDED_FOR_TASKS = new Set((['history', 'scanner', 'prefixWalk', 'schedule'] as const).map(wideTableOf));
 
 export class CassandraStore implements AuditableStore {
   readonly description: string;
@@ -116,7 +119,7 @@ export class CassandraStore implements AuditableStore {
     await database.read({ table: META, key: { name: 'schema' } });
     // A server that cannot read tasks cannot hand them out, so it is not ready.
     await this.#untilReadable('task');
-    for (const table of [wideTableOf('checkpoint'), wideTableOf('task'), ACTIVE]) await breaker.checkTable(table);
+    await breaker.checkTables(NOT_NEEDED_FOR_TASKS);
     if (!clock.isSure) {
       const why = 'the server does not know the time of the database, or its clock has jumped';
       throw new StoreUnavailableError(`${this.description}: ${why}`);
