@@ -1,5 +1,6 @@
 /** The rounds of the feeder reach each parked topic (Q8), and keep workers busy. */
 import { expect, test, vi } from 'vitest';
+import type { Queue } from '../../src/api/queue.ts';
 import { pause } from '../../src/core/runtime.ts';
 import { Loader } from '../../src/engine/loading/loader.ts';
 import { LeaseWaiters } from '../../src/engine/scheduling/lease-waiters.ts';
@@ -298,4 +299,51 @@ test('a few old paused topics hide no urgent topics that are newer than the roun
   await fill(server.queue, urgent, 1, { priority: 9 });
   const leased = await work(await restart(server, options), 5, { ...request, max: 10 });
   expect(leased.filter((name) => urgent.includes(name))).toHaveLength(50);
+});
+
+test.each([2_900, 2_901])(
+  'a round that skips %i urgent topics yields no lower priority at its end (Q7)',
+  async (count) => {
+    const server = await started(NO_ROOM);
+    await fill(server.queue, ['a'], 1, { priority: 9 });
+    await fill(server.queue, ['low'], 500);
+    await work(server.queue, 1, { order: 'priority' });
+    await server.pass(MINUTE);
+    await fill(server.queue, namesOf('urgent/', count), 1, { priority: 9 });
+    const queue = await restart(server, { topicBytes: 3_000_000 });
+    expect(await work(queue, 25, { order: 'priority', max: 100, waitMs: 10_000 })).not.toContain('low');
+  },
+);
+
+/** Restarts a server with 3,000 topics below `crawl/`, which are blocked for a day and do not fit into its memory. */
+async function besideBlockedTopics(prepare: (queue: Queue) => Promise<unknown>) {
+  const server = await started();
+  await fill(server.queue, namesOf('crawl/', 3_000));
+  await server.queue.configure('crawl/*', { blockedUntil: server.clock.now + 24 * 60 * MINUTE });
+  await prepare(server.queue);
+  return restart(server, { topicBytes: 2_000_000 });
+}
+
+test('the few leasable topics among many blocked ones get equal turns, and end the search (Q8)', async () => {
+  const busy = namesOf('crawl/', 3_000).filter((_, index) => index % 50 === 0);
+  const queue = await besideBlockedTopics(async (queue) => {
+    for (const name of busy) await queue.configure(name, { blockedUntil: 1 });
+    await fill(queue, busy, 30);
+  });
+  await work(queue, 10 * busy.length, { waitMs: 10_000 });
+  const { loads } = queue.status();
+  expect((await work(queue, busy.length)).toSorted()).toEqual(busy);
+  expect(queue.status().loads).toBe(loads);
+});
+
+test('resuming a prefix reloads no blocked topic of another prefix', async () => {
+  const queue = await besideBlockedTopics(async (queue) => {
+    await queue.pause('mail/*');
+    await fill(queue, ['mail/a']);
+  });
+  while (queue.status().rounds === 0) await queue.lease();
+  const { loads } = queue.status();
+  await queue.resume('mail/*');
+  expect(await work(queue, 2)).toEqual(['mail/a']);
+  expect(queue.status().loads - loads).toBeLessThanOrEqual(1);
 });

@@ -178,7 +178,7 @@ export class FeedCache {
   onStepEnded(feed: Feed): void {
     if (this.#detached.delete(feed)) {
       this.#byPrefix.add(feed.prefix, feed);
-      feed.invalidateAll();
+      feed.invalidateAll('*');
     }
     if (this.#feeds.get(feed.name) === feed) this.#enlist(this.#entries.get(feed)!);
   }

@@ -223,16 +223,16 @@ export class Feeder {
    * Decides whether to unpark a leasable topic at once, before a feed reaches it. The topic must be unlikely to
    * overtake many parked topics, so one of its feeds must meet one of these conditions:
    * - Lease calls have found too few ready topics (`Feed.room`).
-   * - The last index read has found nothing.
+   * - The last index read has found few leasable topics, or none (`Feed.isSparse`).
    * - All parked topics of the shard have been found.
    *
    * A topic that has left a feed's queue with unused turns rejoins that queue, and that feed is ignored.
    */
   admits(topic: Topic): boolean {
     const feeds = this.#feedsMissing(topic).filter((feed) => !feed.rejoin(topic));
-    const admitting = feeds.find((feed) => feed.room > 0 || feed.emptySteps > 0 || feed.isCompleteIn(topic.shard));
+    const admitting = feeds.find((feed) => feed.room > 0 || feed.isSparse || feed.isCompleteIn(topic.shard));
     if (admitting !== undefined) admitting.room--;
-    else for (const feed of feeds) feed.invalidate(topic.shard);
+    else for (const feed of feeds) feed.invalidate(topic.shard, topic.name);
     return admitting !== undefined;
   }
 
@@ -261,7 +261,7 @@ export class Feeder {
   onEvicted(topic: Topic): void {
     const { scheduler } = this.#engine;
     if (!scheduler.isLeasable(topic, null)) return;
-    for (const feed of this.#feedsMissing(topic)) feed.invalidate(topic.shard);
+    for (const feed of this.#feedsMissing(topic)) feed.invalidate(topic.shard, topic.name);
     // Wakes all calls that wait for the topic, not just one. A woken call may lease from another topic instead, and the
     // scheduler cannot pass the wake-up on for a topic that is no longer resident.
     scheduler.waiters.offer(topic, Number.POSITIVE_INFINITY);
@@ -312,7 +312,7 @@ export class Feeder {
   retry(topics: readonly string[]): void {
     const { scheduler, store } = this.#engine;
     for (const topic of topics) {
-      for (const feed of this.#feeds.of(topic)) feed.invalidate(shardOf(topic, store.shards));
+      for (const feed of this.#feeds.of(topic)) feed.invalidate(shardOf(topic, store.shards), topic);
       scheduler.waiters.wakeFor(topic);
     }
   }
@@ -322,7 +322,7 @@ export class Feeder {
     const { shards, scheduler } = this.#engine;
     const begin = prefix.slice(0, -1);
     const overlaps = (other: string): boolean => other.startsWith(begin) || begin.startsWith(other);
-    for (const feed of this.#feeds.all()) if (overlaps(feed.prefix)) feed.invalidateAll();
+    for (const feed of this.#feeds.all()) if (overlaps(feed.prefix)) feed.invalidateAll(prefix);
     if (shards.areAllLoaded) return;
     scheduler.waiters.wakeAll(({ names, prefixes }) => prefixes.some(overlaps) || (names ?? []).some(overlaps));
   }

@@ -4,11 +4,12 @@
  * be leased joins the feed's *line*, a FIFO queue from which lease calls take topics.
  *
  * A round is *complete* if it has reached the last name, and no leasable topic was parked meanwhile. The feed then
- * stops reading until `invalidate` reports a newly parked topic.
+ * stops reading until `invalidate` reports a newly parked topic. A further round covers only the common prefix of the
+ * reported topics, so one tenant's change does not make the feed reload the blocked topics of all others.
  */
 import { KNOBS } from '../../core/knobs.ts';
 import { shardOf } from '../../core/message-keys.ts';
-import { afterName, afterPrefix } from '../../core/names.ts';
+import { afterName, afterPrefix, commonPrefixOf } from '../../core/names.ts';
 import { tierBits } from '../../core/priority.ts';
 import { isPrefetchOnly } from '../../core/quota.ts';
 import { lanesIn } from '../../storage/indexes.ts';
@@ -25,6 +26,9 @@ import { withAvailableTopics } from './with-topics.ts';
 /** How many newly ready topics (`newcomers.ts`) one index read may queue, as a share of the topics that it loads. */
 const NEWCOMER_SHARE = 0.1;
 
+/** An index read is *sparse* if at most this share of its topics is leasable. See `Feed.isSparse`. */
+const SPARSE_SHARE = 1 / 4;
+
 /**
  * The initial `Feed.servedAt`. A feed that resumes from a stored position gets `LONG_AGO + storedAt`, which is still
  * negative. So resumed feeds keep their order, and go before all feeds that have had a turn on this server.
@@ -35,8 +39,10 @@ interface Round {
   /** The first name that was not read yet. */
   from: string;
   startedAt: number;
-  /** Whether the round may have missed a topic, so that another round must follow. */
-  isStale: boolean;
+  /** The prefix, such as `crawl/*` or `*`, at whose end the round stops. It also stops at the end of the feed's prefix. */
+  scope: string;
+  /** The prefix that covers all topics that the round may have missed. It is the next round's scope. Null: none. */
+  missed: string | null;
   isComplete: boolean;
 }
 
@@ -48,11 +54,17 @@ interface LineEntry {
   turns: number;
 }
 
-/**
- * The result of reading an index page. `found`: it had a leasable topic. `skipped`: it had none, apart from
- * topics that were too new (`KNOBS.listedLaterMs`), and were left to the next scan.
- */
-type PageOutcome = 'found' | 'skipped' | 'empty';
+/** What one step has seen in the pages of all shards. */
+interface StepResult {
+  /** The number of index entries that it has examined, and how many of them it has queued as leasable. */
+  examined: number;
+  found: number;
+  /** The number of entries that it has left to the next round, because they are too new (`KNOBS.listedLaterMs`). */
+  skipped: number;
+  /** How many of the skipped topics it has tried to unpark early, and how many of those were leasable. */
+  sampled: number;
+  admitted: number;
+}
 
 /** One decision's search through the queues of several feeds. */
 interface LineSearch {
@@ -82,6 +94,11 @@ export class Feed {
   steps = 0;
   /** The number of index reads in a row that have found no leasable topic. */
   emptySteps = 0;
+  /**
+   * Whether the last index read has found few leasable topics, or none. Loading all the others in each round would be a
+   * waste, so the feeder unparks the few.
+   */
+  isSparse = false;
   /** Settles when the running step has ended. Null: no step is running. */
   stepping: Promise<void> | null = null;
   readonly #engine: ParkingContext;
@@ -89,8 +106,8 @@ export class Feed {
   readonly #rounds = new Map<number, Round>();
   /** The topics that left the feed's queue with unused turns, usually because they hit a limit. See `rejoin`. */
   readonly #interrupted = new WeakMap<Topic, LineEntry>();
-  /** Whether the last `step` read a page with the outcome `skipped`. */
-  #isSkipping = false;
+  /** Like `emptySteps`, but a read that skips leasable topics also ends the run. The next round will find them. */
+  #unpromisingSteps = 0;
   /** Whether the topics that the scan skips as too new are likely to be leasable. `#readPage` loads a few to tell. */
   #areSkippedLeasable = true;
   /** How many more topics the running `step` may move from `newcomers` into the feed's queue. */
@@ -123,13 +140,11 @@ export class Feed {
   }
 
   /**
-   * Whether an unfinished search is likely to find more topics soon. That holds in two cases:
-   * - Fewer than `steps` index reads in a row have found nothing.
-   * - The scan is skipping leasable topics, because they entered the index after it began. The next scan will find
-   *   them.
+   * Whether an unfinished search is likely to find more topics soon. That holds if one of the last `steps` index reads
+   * has found leasable topics, or has left some to the next round.
    */
   isPromising(steps: number): boolean {
-    return (this.emptySteps < steps || (this.#isSkipping && this.#areSkippedLeasable)) && !this.isComplete;
+    return this.#unpromisingSteps < steps && !this.isComplete;
   }
 
   /**
@@ -176,18 +191,22 @@ export class Feed {
     return this.#interrupted.delete(topic);
   }
 
-  /** Notes that the feed may have missed a leasable parked topic in a shard, so that it scans that shard again. */
-  invalidate(shard: number): void {
+  /**
+   * Notes that the feed may have missed a leasable parked topic in a shard, so that it scans that shard again.
+   * @param name the topic, or a prefix such as `crawl/*` that covers it
+   */
+  invalidate(shard: number, name: string): void {
     const round = this.#rounds.get(shard);
-    if (round !== undefined) round.isStale = true;
-    if (!round?.isComplete) return;
+    if (round === undefined) return;
+    noteMissed(round, name);
+    if (!round.isComplete) return;
     this.#restart(round);
-    this.emptySteps = 0;
+    [this.emptySteps, this.#unpromisingSteps, this.isSparse] = [0, 0, false];
   }
 
   /** Like `invalidate`, for all shards. */
-  invalidateAll(): void {
-    for (const shard of this.#rounds.keys()) this.invalidate(shard);
+  invalidateAll(prefix: string): void {
+    for (const shard of this.#rounds.keys()) this.invalidate(shard, prefix);
   }
 
   leave(shard: number): void {
@@ -227,33 +246,36 @@ export class Feed {
     const shards = [...this.#engine.shards.served].filter((shard) => !this.isCompleteIn(shard));
     const limit = Math.ceil(Math.min(KNOBS.indexPageTopics, topics * 2 ** this.emptySteps) / shards.length);
     this.#newcomerRoom = Math.ceil(topics * NEWCOMER_SHARE);
-    const results = await Promise.allSettled(shards.map((shard) => this.#readPage(shard, limit)));
-    const outcomes = results.map((result) => (result.status === 'fulfilled' ? result.value : 'empty'));
-    this.emptySteps = outcomes.includes('found') ? 0 : this.emptySteps + 1;
-    this.#isSkipping = outcomes.includes('skipped');
+    const seen: StepResult = { examined: 0, found: 0, skipped: 0, sampled: 0, admitted: 0 };
+    const results = await Promise.allSettled(shards.map((shard) => this.#readPage(shard, limit, seen)));
+    if (seen.sampled > 0) this.#areSkippedLeasable = seen.admitted > 0;
+    const isPromising = seen.found > 0 || (seen.skipped > 0 && this.#areSkippedLeasable);
+    this.#unpromisingSteps = isPromising ? 0 : this.#unpromisingSteps + 1;
+    this.emptySteps = seen.found > 0 ? 0 : this.emptySteps + 1;
+    this.isSparse = seen.found <= seen.examined * SPARSE_SHARE;
     for (const result of results) if (result.status === 'rejected') throw result.reason;
   }
 
-  /** Reads one index page, and queues its leasable topics. */
-  async #readPage(shard: number, limit: number): Promise<PageOutcome> {
+  /** Reads one index page, queues its leasable topics, and adds its counts to `seen`. */
+  async #readPage(shard: number, limit: number, seen: StepResult): Promise<void> {
     const engine = this.#engine;
     const { state, store, env, scheduler, commits } = engine;
     const round = this.#rounds.get(shard) ?? (await this.#resume(shard));
     const lanes = lanesIn(this.#lanes & (state.prefixes.rootOf(shard)?.lanes ?? 0));
     const { entries, next } = await store.readActive(shard, lanes, round.from, limit);
-    const selected = entries.filter(({ topic }) => topic.startsWith(this.prefix));
+    const selected = entries.filter(({ topic }) => topic.startsWith(this.#beginOf(round.scope)));
     const isLater = (at: number): boolean => at > round.startedAt + KNOBS.listedLaterMs && at <= env.now();
-    // If another scan will follow (`isStale`), this scan leaves new index entries to it (`KNOBS.listedLaterMs`).
+    // If another scan will follow (`missed`), this scan leaves new index entries to it (`KNOBS.listedLaterMs`).
     // Workers could idle for minutes until then. So if the feed has no topic queued, it unparks up to `room` of them.
     const { earlier = [], later = [] } = Object.groupBy(selected, ({ listedAt }) =>
-      round.isStale && isLater(listedAt) ? 'later' : 'earlier',
+      round.missed !== null && isLater(listedAt) ? 'later' : 'earlier',
     );
+    for (const { topic } of later) noteMissed(round, topic);
     const mayBeLeasable = (name: string) =>
       state.prefixes.pausedPrefixOf(name) === null && !scheduler.isBackingOff(name);
     const admitted = new Set(later.slice(0, this.line.size > 0 ? 0 : Math.max(0, this.room)).map(({ topic }) => topic));
     this.room -= admitted.size;
     const names = [...earlier.map(({ topic }) => topic), ...admitted].filter(mayBeLeasable);
-    let outcome: PageOutcome = later.length > 0 ? 'skipped' : 'empty';
     const finishPage = (topics: readonly Topic[]): void => {
       if (this.#rounds.get(shard) !== round) return;
       const leasable = topics.filter((topic) => scheduler.isLeasable(topic, this.tiers));
@@ -265,8 +287,11 @@ export class Feed {
         if (admitted.has(topic.name)) scheduler.admit(topic);
         else this.#addToLine(topic, round);
       }
-      if (admitted.size > 0) this.#areSkippedLeasable = leasable.length > found.length;
-      if (found.length > 0) outcome = 'found';
+      seen.examined += earlier.length;
+      seen.found += found.length;
+      seen.skipped += later.length;
+      seen.sampled += admitted.size;
+      seen.admitted += leasable.length - found.length;
       this.#advance(round, next);
     };
     const decide = (topics: readonly Topic[]): void => {
@@ -281,7 +306,6 @@ export class Feed {
     await deleteSurplus(engine, earlier, this.#lanes);
     // Eviction runs only after commits. So this waits for one, to make room before the next page is loaded.
     if (state.residents.isOverBudget && this.line.size === 0) await commits.join();
-    return outcome;
   }
 
   #addNewcomers(): void {
@@ -322,39 +346,55 @@ export class Feed {
   }
 
   /**
-   * Moves the scan to its next page, skipping paused prefixes. At the end of the feed's prefix, the scan completes, or
+   * Moves the scan to its next page, skipping paused prefixes. At the end of its scope, the scan completes, or
    * restarts if it may have missed a topic.
    * @param next where the next page of the index begins. Null: the index has ended
    */
   #advance(round: Round, next: string | null): void {
     const paused = next === null ? null : this.#engine.state.prefixes.pausedPrefixOf(next);
     const from = paused === null ? next : paused === '*' ? null : afterPrefix(paused);
-    if (from?.startsWith(this.prefix)) {
+    if (from?.startsWith(this.#beginOf(round.scope))) {
       round.from = from;
       return;
     }
     this.#engine.counters.rounds++;
-    if (round.isStale) this.#restart(round);
+    if (round.missed !== null) this.#restart(round);
     else round.isComplete = true;
   }
 
   #restart(round: Round): void {
-    Object.assign(round, { from: this.prefix, startedAt: this.#engine.env.now(), isStale: false, isComplete: false });
+    Object.assign(round, this.#newRound(round.missed!));
+  }
+
+  #newRound(scope: string): Round {
+    return { from: this.#beginOf(scope), startedAt: this.#engine.env.now(), scope, missed: null, isComplete: false };
+  }
+
+  /** The text with which all names begin that are both in the feed and in a scope. */
+  #beginOf(scope: string): string {
+    const begin = scope.slice(0, -1);
+    return begin.startsWith(this.prefix) ? begin : this.prefix;
   }
 
   /** Begins the feed's first scan of a shard at the stored position, which a former owner may have written (Q8). */
   async #resume(shard: number): Promise<Round> {
-    const { state, env, shards } = this.#engine;
+    const { state, shards } = this.#engine;
     const stored = await this.#engine.execute(
       () => readPosition(state, shard, this.name),
       () => false,
     );
-    const round = { from: this.prefix, startedAt: env.now(), isStale: false, isComplete: false };
-    if (stored !== null) Object.assign(round, { from: stored.nextTopic, startedAt: stored.startedAt, isStale: true });
+    const round = this.#newRound('*');
+    if (stored !== null) Object.assign(round, { from: stored.nextTopic, startedAt: stored.startedAt, missed: '*' });
     this.servedAt = Math.max(this.servedAt, LONG_AGO + (stored?.storedAt ?? 0));
     if (shards.served.has(shard)) this.#rounds.set(shard, round);
     return round;
   }
+}
+
+/** Makes the next round cover a topic or prefix. The running round covers it too, unless it has passed the name. */
+function noteMissed(round: Round, name: string): void {
+  round.missed = commonPrefixOf(round.missed ?? name, name);
+  round.scope = commonPrefixOf(round.scope, name);
 }
 
 /** Whether a call can use a topic. A call that only prefetches cannot use a topic with limits or `maxRunMs`. */

@@ -1,7 +1,4 @@
-/**
- * Applies a mutant's edits to the source files. An edit still finds its snippet if that has moved to another file, or
- * if one identifier was renamed.
- */
+/** Applies a mutant's edits to the source files. An edit still finds its snippet if that has moved to another file. */
 import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Edit, Mutant } from './define.ts';
@@ -13,12 +10,9 @@ interface Match {
   readonly file: string;
   readonly at: number;
   readonly length: number;
-  /** The identifier of the snippet that the code now spells differently. */
-  readonly renamed?: { readonly from: string; readonly to: string };
 }
 
 const TOKEN = /[A-Za-z_$][\w$]*|\d[\w.]*|\S/g;
-const IDENTIFIER = /^[A-Za-z_$]/;
 
 export function readSources(root: string): Sources {
   const files = readdirSync(join(root, 'src'), { recursive: true, encoding: 'utf8' }).filter((file) =>
@@ -27,30 +21,14 @@ export function readSources(root: string): Sources {
   return new Map(files.map((file) => [join('src', file), readFileSync(join(root, 'src', file), 'utf8')]));
 }
 
-/** Finds a sequence of tokens, ignoring white space. @param renamed a token that matches any identifier */
-function search(sources: Sources, tokens: readonly string[], renamed?: string): readonly Match[] {
-  const parts = tokens.map((token, index) => {
-    if (token !== renamed) return token.replace(/[.*+?^${}()|[\]\\]/g, '\\$&');
-    return index === tokens.indexOf(token) ? '\\b([A-Za-z_$][\\w$]*)\\b' : '\\1';
-  });
-  const pattern = new RegExp(parts.join('\\s*'), 'g');
-  return [...sources].flatMap(([file, text]) =>
-    [...text.matchAll(pattern)].map((match) => ({
-      ...{ file, at: match.index, length: match[0].length },
-      ...(renamed !== undefined && { renamed: { from: renamed, to: match[1]! } }),
-    })),
-  );
-}
-
-/** @throws unless the snippet occurs exactly once, either as it is or with one identifier renamed */
+/** Finds a snippet, ignoring white space. @throws unless it occurs exactly once */
 function locate(all: Sources, { file, find }: Edit): Match {
   const sources = file === undefined ? all : new Map([[file, all.get(file) ?? '']]);
-  const tokens = find.match(TOKEN)!;
-  let matches = search(sources, tokens);
-  if (matches.length === 0) {
-    const identifiers = new Set(tokens.filter((token) => IDENTIFIER.test(token)));
-    matches = [...identifiers].flatMap((name) => search(sources, tokens, name));
-  }
+  const tokens = find.match(TOKEN)!.map((token) => RegExp.escape(token));
+  const pattern = new RegExp(tokens.join('\\s*'), 'g');
+  const matches = [...sources].flatMap(([file, text]) =>
+    [...text.matchAll(pattern)].map((match) => ({ file, at: match.index, length: match[0].length })),
+  );
   if (matches.length !== 1) throw new Error(`src has ${matches.length} matches for: ${find}`);
   return matches[0]!;
 }
@@ -61,9 +39,8 @@ export function mutate(sources: Sources, { name, edits }: Mutant): Sources {
   for (const edit of edits) {
     try {
       const current = new Map([...sources, ...changed]);
-      const { file, at, length, renamed } = locate(current, edit);
-      const replacement = edit.replace.replace(TOKEN, (token) => (token === renamed?.from ? renamed.to : token));
-      changed.set(file, current.get(file)!.slice(0, at) + replacement + current.get(file)!.slice(at + length));
+      const { file, at, length } = locate(current, edit);
+      changed.set(file, current.get(file)!.slice(0, at) + edit.replace + current.get(file)!.slice(at + length));
     } catch (error) {
       throw new Error(`${name}: ${(error as Error).message}`);
     }

@@ -74,14 +74,14 @@ export const PARKING_MUTANTS: readonly Mutant[] = [
   one(
     'complete-after-eviction',
     'a feed stays complete when a topic with ready tasks is evicted',
-    'for (const feed of this.#feedsMissing(topic)) feed.invalidate(topic.shard);',
+    'for (const feed of this.#feedsMissing(topic)) feed.invalidate(topic.shard, topic.name);',
     '',
   ),
   one(
     'complete-after-resume',
     'a feed stays complete when a prefix is resumed',
-    'for (const shard of shards.served) feed.invalidate(shard);',
-    '',
+    'if (overlaps(feed.prefix)) feed.invalidateAll(prefix);',
+    ';',
     BY_TEST,
   ),
   one(
