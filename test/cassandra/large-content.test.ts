@@ -1,5 +1,6 @@
 /** The chunks of large content, on the simulator's database in memory. */
 import { expect, test, vi } from 'vitest';
+import { KNOBS } from '../../src/core/knobs.ts';
 import { TableWriter } from '../../src/storage/cassandra/table-writer.ts';
 import { JOURNAL, SERVER, wideTableOf } from '../../src/storage/cassandra/wide-tables.ts';
 import { StoreUnavailableError } from '../../src/storage/store.ts';
@@ -17,6 +18,7 @@ async function start() {
   let row: DelayedRow | null = null;
   return {
     store,
+    keyspace,
     change: async (after: DelayedRow | null) => {
       await store.commit([{ table: 'delayed', before: row, after }], []);
       row = after;
@@ -77,6 +79,37 @@ test('a value that comes back inline survives the deletion of its former chunks'
   await store.commit([put('delayed', row, between)], []);
   await store.commit([put('delayed', between, back)], []);
   expect(await stored()).toEqual([back, 600]);
+});
+
+test('a large value that its own decision replaces is not written ahead', async () => {
+  const { store } = await start();
+  const first = { ...delayed('t'), payload: `"${'a'.repeat(200_000)}"` };
+  const changes = [put('delayed', null, first), put('delayed', first, { ...first, version: 2, payload: '1' })];
+  expect(store.writeAhead(changes)).toBeNull();
+});
+
+test.each([
+  ['small', '1'],
+  ['large', `"${'a'.repeat(KNOBS.chunkCharacters - 2)}😀${'a'.repeat(KNOBS.chunkCharacters - 3)}"`],
+])('reads of a task with a %s payload pass few of the deleted chunks under its key (Q10)', async (_, payload) => {
+  const { store, keyspace, change, stored } = await start();
+  const row = { ...delayed('t'), payload };
+  await change(row);
+  await stored();
+  const { database } = keyspace;
+  const deletePart = vi.spyOn(TableWriter.prototype, 'deletePart');
+  for (let count = 0; count < 200; count++) {
+    const unused = store.writeAhead([
+      put('delayed', row, { ...row, payload: `"${'b'.repeat(KNOBS.writeAheadBytes)}"` }),
+    ])!;
+    await unused.written;
+    unused.release();
+  }
+  await vi.waitFor(() => expect(deletePart).toHaveResolvedTimes(200));
+  const reads = [vi.spyOn(database, 'read'), vi.spyOn(database, 'readRange')];
+  expect(await keyspace.reader.find('delayed', [row])).toEqual([row]);
+  expect((await keyspace.reader.range('delayed', row, '>=', row, 1)).rows).toEqual([row]);
+  expect(reads.flatMap(({ mock }) => mock.settledResults.flatMap(({ value }) => value)).length).toBeLessThan(20);
 });
 
 test('chunks that were written ahead go if their commit brings another value', async () => {

@@ -69,8 +69,8 @@ test('a read of a task with many parts does not fetch the tasks behind it', () =
     await loop.sleep(10_000);
     const pages = vi.spyOn(data, 'readRange');
     expect((await queue.tasks('t', { limit: 1 })).tasks).toHaveLength(1);
-    const limits = pages.mock.calls.flatMap(([{ table, limit }]) => (table.name === 'task' ? limit : []));
-    expect(Math.max(...limits)).toBe(KNOBS.leastReadRows);
+    const acrossTasks = pages.mock.calls.filter(([{ table, key }]) => table.name === 'task' && key.id === undefined);
+    expect(Math.max(...acrossTasks.map(([{ limit }]) => limit))).toBe(KNOBS.leastReadRows);
   }));
 
 test('forged reports read large tasks a few at a time', () =>

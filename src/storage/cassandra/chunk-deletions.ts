@@ -1,6 +1,6 @@
 /**
- * A chunk deletion removes large content that no row refers to any more. Without it, each read of a task would fetch
- * all earlier values of its payload and progress.
+ * A chunk deletion removes large content that no row refers to any more. Without it, a task would keep all earlier
+ * values of its payload and progress.
  *
  * The write-behind skips a row state that is replaced before it is written. The chunks of such a state are already in
  * the tables, though, so their deletion must not be skipped.

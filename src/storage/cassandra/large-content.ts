@@ -81,6 +81,23 @@ function fitIntoRecord(values: readonly NewValue[]): boolean {
 const cellOf = (table: Table, key: object, column: string): string =>
   `${column}/${rowName(table, key)}/${partitionName(table, key)}`;
 
+/**
+ * The large values that remain after all changes of a decision. One call can change the progress of a task a thousand
+ * times, and end with a small value (Q10).
+ */
+function finalValuesOf(changes: readonly Change[]): readonly NewValue[] {
+  const values = new Map<string, NewValue>();
+  for (const change of changes) {
+    const { table, before, after } = change;
+    if (values.size > 0 && before !== null && hasParts(table)) {
+      const replaced = CONTENTS.filter((column) => (before as Task)[column] !== (after as Task | null)?.[column]);
+      for (const column of replaced) values.delete(cellOf(table, before, column));
+    }
+    for (const value of newValuesOf(change)) values.set(cellOf(table, value.task, value.column), value);
+  }
+  return [...values.values()];
+}
+
 /** Whether a write-ahead has stored this value. */
 const holds = (ahead: WrittenAhead | undefined, column: ContentColumn, content: Content | null): boolean =>
   ahead?.chunks != null && isDeepStrictEqual(ahead.task[column], content);
@@ -104,10 +121,7 @@ export class LargeContent {
 
   /** See `Store.writeAhead`. @param nextTime returns a timestamp above those of all records so far */
   writeAhead(changes: readonly Change[], nextTime: () => number): WriteAhead | null {
-    // Writes only the last value of each cell. One call can change the progress of a task a thousand times (Q10).
-    const values = [
-      ...new Map(changes.flatMap(newValuesOf).map((one) => [cellOf(one.table, one.task, one.column), one])).values(),
-    ];
+    const values = finalValuesOf(changes);
     const smaller = values.filter(({ content }) => contentBytes(content) < KNOBS.writeAheadBytes);
     const inCommit = new Set(fitIntoRecord(smaller) ? smaller : []);
     const ahead = values.filter((value) => !inCommit.has(value));
@@ -183,7 +197,7 @@ export class LargeContent {
 
   /**
    * Deletes the chunks of commits that the journal has refused. Their task ids become free again, so each retry would
-   * add chunks under the same key, and a read of that task would fetch them all (Q10).
+   * add chunks under the same key.
    */
   rollBack(commits: readonly PendingCommit[]): void {
     for (const [entry] of commits.flatMap(({ changes }) => changes)) {

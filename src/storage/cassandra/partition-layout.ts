@@ -107,6 +107,9 @@ export const orderOf = (table: Table, key: object): Cells =>
 export const primaryKeyOf = (table: Table, key: object): Cells =>
   Object.assign(placeOf(table, key), orderOf(table, key));
 
+/** The key column that tells a row from the chunks of its large content, if the table has any. */
+export const partOf = (table: Table): Cells => (hasParts(table) ? { part: '' } : {});
+
 /** A row's partition key as a string, without the table. Example: `3/mail` for segment 3 of the topic `mail`. */
 export const partitionName = (table: Table, key: object): string => {
   const { partition } = layoutOf(table);

@@ -23,6 +23,7 @@ import {
   layoutOf,
   orderOf,
   partitionName,
+  partOf,
   placeOf,
   primaryKeyOf,
   type Row,
@@ -66,12 +67,40 @@ export class TableReader {
         .flatMap((rows, index) => rows.filter(({ tier }) => tier === valueIn(table, keys[index]!, 'tier')))
         .map((row) => rowOf(table, row));
     }
-    const reads = readKeysOf(table, keys).map(async (key) => {
-      const read = () => this.#breaker.read({ table: wideTableOf(table), key, pageRows: KNOBS.pageRows });
-      const rows = Object.values(key).find(Array.isArray)?.length;
-      return assemble(table, await this.#reads.run(nameIn(key), read, rows));
-    });
-    return (await Promise.all(reads)).flat();
+    return (await Promise.all(readKeysOf(table, keys).map((key) => this.#readRows(table, key)))).flat();
+  }
+
+  /**
+   * Reads rows by key, and then only the chunks that they refer to. Any number of unused or deleted chunks can lie
+   * under a task's key, so a read of all its parts would have no bound (Q10).
+   */
+  async #readRows(table: Table, key: RowsQuery['key'], columns?: readonly string[]): Promise<readonly Row[]> {
+    const query = { table: wideTableOf(table), key: { ...key, ...partOf(table) }, ...(columns && { columns }) };
+    const read = () => this.#breaker.read({ ...query, pageRows: KNOBS.pageRows });
+    const rows = await this.#reads.run(nameIn(key), read, Object.values(key).find(Array.isArray)?.length);
+    if (!hasParts(table)) return assemble(table, rows);
+    const chunks = rows.flatMap((row) =>
+      CONTENTS.flatMap((column) =>
+        isReference(row[column]) ? this.#readChunks(table, row, row[column].slice(1)) : [],
+      ),
+    );
+    return assemble(table, [...rows, ...(await Promise.all(chunks)).flat()]);
+  }
+
+  /** Reads the chunks of one large value of a row, in order. It stops early if some are lost. */
+  async #readChunks(table: Table, row: Cells, name: string): Promise<readonly Cells[]> {
+    const query = { table: wideTableOf(table), key: primaryKeyOf(table, row), isInclusive: false };
+    const chunks: Cells[] = [];
+    for (let left = lengthIn(name); left > 0;) {
+      const [from, limit] = [[chunks.at(-1)?.part ?? `${name}/`], Math.ceil(left / KNOBS.chunkCharacters)];
+      const read = () => this.#breaker.readRange({ ...query, from, limit, pageRows: KNOBS.pageRows });
+      const page = await this.#reads.run(nameIn(query.key), read, limit);
+      const own = page.filter(({ part }) => (part as string).startsWith(`${name}/`));
+      chunks.push(...own);
+      if (own.length < limit) break;
+      for (const { payload } of own) left -= (payload as string | null)?.length ?? 0;
+    }
+    return chunks;
   }
 
   /**
@@ -128,13 +157,7 @@ export class TableReader {
     // The parts of one row fill the page, so this reads that row by its key. A longer page could fetch any number of
     // large rows behind it (Q10).
     const last = rowOf(table, found[0]!);
-    const whole = { table: query.table, key: { ...query.key, ...orderOf(table, last) }, ...(columns && { columns }) };
-    const parts = await this.#reads.run(
-      nameIn(query.key),
-      () => this.#breaker.read({ ...whole, pageRows: KNOBS.pageRows }),
-      count,
-    );
-    return { rows: assemble(table, parts), last };
+    return { rows: await this.#readRows(table, primaryKeyOf(table, last), columns), last };
   }
 
   /**
@@ -247,6 +270,12 @@ const isPlaceholder = ({ version }: Cells): boolean => version === 0;
  */
 const isOfTopic = (table: Table): boolean => table === 'checkpoint' || table === 'topic';
 
+/** Whether a cell holds `@NAME`, the name of some chunks, in place of its content. */
+const isReference = (cell: unknown): cell is string => typeof cell === 'string' && cell.startsWith('@');
+
+/** The length of a large value, with which the name of its chunks ends. It reveals a lost chunk. */
+const lengthIn = (name: string): number => Number(name.slice(name.lastIndexOf('.') + 1));
+
 /** Converts cells to engine rows. Drops placeholders of deleted rows, and replaces each `@NAME` with its content. */
 function assemble(table: Table, found: readonly Cells[]): readonly Row[] {
   if (!hasParts(table)) return found.flatMap((row) => (isPlaceholder(row) ? [] : [rowOf(table, row)]));
@@ -259,11 +288,10 @@ function assemble(table: Table, found: readonly Cells[]): readonly Row[] {
     if (row.part !== '' || isPlaceholder(row)) return [];
     const whole = { ...row };
     for (const column of CONTENTS) {
-      const text = row[column] as string | null;
-      if (!text?.startsWith('@')) continue;
+      const text = row[column];
+      if (!isReference(text)) continue;
       const joined = parts.get(text.slice(1)) ?? '';
-      // Detects a lost chunk: the reference `@NAME` ends with the length that the joined text must have.
-      whole[column] = text.endsWith(`.${joined.length}`) ? joined : LOST_CONTENT;
+      whole[column] = joined.length === lengthIn(text) ? joined : LOST_CONTENT;
     }
     return [rowOf(table, whole)];
   });

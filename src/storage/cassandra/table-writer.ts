@@ -20,7 +20,7 @@ import { batched } from './combine-requests.ts';
 import type { IndexTables } from './index-tables.ts';
 import type { Journal } from './journal.ts';
 import type { Keyspace } from './keyspace.ts';
-import { hasParts, layoutOf, partitionName, placeOf, primaryKeyOf } from './partition-layout.ts';
+import { layoutOf, partitionName, partOf, placeOf, primaryKeyOf } from './partition-layout.ts';
 import { type IndexWrite, isIndexWrite, keyOf, shardOfWrite, type Write } from './record.ts';
 import type { Cells, Mutation, WideColumnDatabase } from './wide-column.ts';
 import { GRACE_S, wideTableOf } from './wide-tables.ts';
@@ -263,8 +263,6 @@ function requestsOf(batch: readonly RowWrite[]): readonly (readonly RowWrite[])[
   if (typeof result !== 'string' || result.length <= KNOBS.batchBytes) return [batch];
   return [[{ ...write, cells }], [{ ...write, cells: { ...keyOf(write.table, cells), result } }]];
 }
-
-const partOf = (table: Table): Cells => (hasParts(table) ? { part: '' } : {});
 
 /** The range of all parts that begin with `NAME/`. It ends at `NAME0`, because `0` follows `/` in ASCII. */
 const partsOf = (name: string) => ({ from: `${name}/`, to: `${name}0` });
