@@ -58,6 +58,11 @@ export const KNOBS = {
   admittedTopics: 20,
   /** How many newly ready topics each feed remembers, to give them an early first turn (`newcomers.ts`). */
   newcomers: 50,
+  /**
+   * A feed unparks its topics if a round finds at most this many. With more, a small tenant would wait long for its
+   * turns among the ready topics.
+   */
+  fewTopics: 2_000,
   /** An enqueue unparks its topic if the topic has at most this many ready tasks. */
   smallTopicRows: 10,
   /** An enqueue also unparks its topic if this many commits have changed the topic since it was loaded. */

@@ -324,8 +324,10 @@ async function besideBlockedTopics(prepare: (queue: Queue) => Promise<unknown>) 
   return restart(server, { topicBytes: 2_000_000 });
 }
 
-test('the few leasable topics among many blocked ones get equal turns, and end the search (Q8)', async () => {
-  const busy = namesOf('crawl/', 3_000).filter((_, index) => index % 50 === 0);
+test.each([
+  ['among', namesOf('crawl/', 3_000).filter((_, index) => index % 50 === 0)],
+  ['on both sides of', [...namesOf('api/', 150), ...namesOf('mail/', 150)]],
+])('a few leasable topics %s many blocked ones get equal turns, and end the search (Q8)', async (_, busy) => {
   const queue = await besideBlockedTopics(async (queue) => {
     for (const name of busy) await queue.configure(name, { blockedUntil: 1 });
     await fill(queue, busy, 30);
@@ -334,6 +336,21 @@ test('the few leasable topics among many blocked ones get equal turns, and end t
   const { loads } = queue.status();
   expect((await work(queue, busy.length)).toSorted()).toEqual(busy);
   expect(queue.status().loads).toBe(loads);
+});
+
+test('a small tenant is served at once beside many topics of which most are blocked', async ({ onTestFinished }) => {
+  setKnobs({ fewTopics: 100 });
+  onTestFinished(() => setKnobs());
+  const server = await started();
+  const hosts = namesOf('crawl/', 5_000);
+  const open = hosts.filter((_, index) => index % 5 === 0);
+  await Promise.all([fill(server.queue, hosts), fill(server.queue, open, 5)]);
+  await server.queue.configure('crawl/*', { blockedUntil: server.clock.now + 24 * 60 * MINUTE });
+  await Promise.all(open.map((name) => server.queue.configure(name, { blockedUntil: 1 })));
+  const queue = await restart(server, { topicBytes: 8_000_000 });
+  await work(queue, 2.5 * open.length);
+  await fill(queue, ['mail/a'], 3);
+  expect((await work(queue, 200)).filter((name) => name === 'mail/a')).toHaveLength(3);
 });
 
 test('resuming a prefix reloads no blocked topic of another prefix', async () => {

@@ -223,14 +223,16 @@ export class Feeder {
    * Decides whether to unpark a leasable topic at once, before a feed reaches it. The topic must be unlikely to
    * overtake many parked topics, so one of its feeds must meet one of these conditions:
    * - Lease calls have found too few ready topics (`Feed.room`).
-   * - The last index read has found few leasable topics, or none (`Feed.isSparse`).
+   * - The last index read has found nothing, or the last round only few parked topics (`Feed.hasFewIn`).
    * - All parked topics of the shard have been found.
    *
    * A topic that has left a feed's queue with unused turns rejoins that queue, and that feed is ignored.
    */
   admits(topic: Topic): boolean {
     const feeds = this.#feedsMissing(topic).filter((feed) => !feed.rejoin(topic));
-    const admitting = feeds.find((feed) => feed.room > 0 || feed.isSparse || feed.isCompleteIn(topic.shard));
+    const admitting = feeds.find(
+      (feed) => feed.room > 0 || feed.emptySteps > 0 || feed.hasFewIn(topic.shard) || feed.isCompleteIn(topic.shard),
+    );
     if (admitting !== undefined) admitting.room--;
     else for (const feed of feeds) feed.invalidate(topic.shard, topic.name);
     return admitting !== undefined;

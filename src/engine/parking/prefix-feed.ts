@@ -26,8 +26,8 @@ import { withAvailableTopics } from './with-topics.ts';
 /** How many newly ready topics (`newcomers.ts`) one index read may queue, as a share of the topics that it loads. */
 const NEWCOMER_SHARE = 0.1;
 
-/** An index read is *sparse* if at most this share of its topics is leasable. See `Feed.isSparse`. */
-const SPARSE_SHARE = 1 / 4;
+/** A round has found *few* parked topics if they are at most `KNOBS.fewTopics`, or this share of all that it has read. */
+const FEW_SHARE = 1 / 32;
 
 /**
  * The initial `Feed.servedAt`. A feed that resumes from a stored position gets `LONG_AGO + storedAt`, which is still
@@ -43,6 +43,11 @@ interface Round {
   scope: string;
   /** The prefix that covers all topics that the round may have missed. It is the next round's scope. Null: none. */
   missed: string | null;
+  /** The number of topics that the round has read, and how many of them were parked and leasable. Infinity: unknown. */
+  examined: number;
+  parked: number;
+  /** Whether the previous round has found few parked topics. */
+  followsFew: boolean;
   isComplete: boolean;
 }
 
@@ -56,8 +61,7 @@ interface LineEntry {
 
 /** What one step has seen in the pages of all shards. */
 interface StepResult {
-  /** The number of index entries that it has examined, and how many of them it has queued as leasable. */
-  examined: number;
+  /** The number of leasable topics that it has queued. */
   found: number;
   /** The number of entries that it has left to the next round, because they are too new (`KNOBS.listedLaterMs`). */
   skipped: number;
@@ -94,11 +98,6 @@ export class Feed {
   steps = 0;
   /** The number of index reads in a row that have found no leasable topic. */
   emptySteps = 0;
-  /**
-   * Whether the last index read has found few leasable topics, or none. Loading all the others in each round would be a
-   * waste, so the feeder unparks the few.
-   */
-  isSparse = false;
   /** Settles when the running step has ended. Null: no step is running. */
   stepping: Promise<void> | null = null;
   readonly #engine: ParkingContext;
@@ -137,6 +136,19 @@ export class Feed {
   get isComplete(): boolean {
     for (const shard of this.#engine.shards.served) if (!this.isCompleteIn(shard)) return false;
     return true;
+  }
+
+  /**
+   * Whether the last round and the running one have found few parked topics in a shard. The feeder then unparks them.
+   * Otherwise each of their turns would need another round, which reloads all the blocked topics between them.
+   */
+  hasFewIn(shard: number): boolean {
+    const round = this.#rounds.get(shard);
+    return round?.followsFew === true && this.#hasFoundFew(round);
+  }
+
+  #hasFoundFew({ examined, parked }: Round): boolean {
+    return parked <= Math.max(KNOBS.fewTopics / this.#engine.shards.served.size, examined * FEW_SHARE);
   }
 
   /**
@@ -201,7 +213,7 @@ export class Feed {
     noteMissed(round, name);
     if (!round.isComplete) return;
     this.#restart(round);
-    [this.emptySteps, this.#unpromisingSteps, this.isSparse] = [0, 0, false];
+    [this.emptySteps, this.#unpromisingSteps] = [0, 0];
   }
 
   /** Like `invalidate`, for all shards. */
@@ -246,13 +258,12 @@ export class Feed {
     const shards = [...this.#engine.shards.served].filter((shard) => !this.isCompleteIn(shard));
     const limit = Math.ceil(Math.min(KNOBS.indexPageTopics, topics * 2 ** this.emptySteps) / shards.length);
     this.#newcomerRoom = Math.ceil(topics * NEWCOMER_SHARE);
-    const seen: StepResult = { examined: 0, found: 0, skipped: 0, sampled: 0, admitted: 0 };
+    const seen: StepResult = { found: 0, skipped: 0, sampled: 0, admitted: 0 };
     const results = await Promise.allSettled(shards.map((shard) => this.#readPage(shard, limit, seen)));
     if (seen.sampled > 0) this.#areSkippedLeasable = seen.admitted > 0;
     const isPromising = seen.found > 0 || (seen.skipped > 0 && this.#areSkippedLeasable);
     this.#unpromisingSteps = isPromising ? 0 : this.#unpromisingSteps + 1;
     this.emptySteps = seen.found > 0 ? 0 : this.emptySteps + 1;
-    this.isSparse = seen.found <= seen.examined * SPARSE_SHARE;
     for (const result of results) if (result.status === 'rejected') throw result.reason;
   }
 
@@ -287,7 +298,8 @@ export class Feed {
         if (admitted.has(topic.name)) scheduler.admit(topic);
         else this.#addToLine(topic, round);
       }
-      seen.examined += earlier.length;
+      round.examined += earlier.length;
+      round.parked += found.filter(({ isParked }) => isParked).length;
       seen.found += found.length;
       seen.skipped += later.length;
       seen.sampled += admitted.size;
@@ -363,11 +375,12 @@ export class Feed {
   }
 
   #restart(round: Round): void {
-    Object.assign(round, this.#newRound(round.missed!));
+    Object.assign(round, this.#newRound(round.missed!), { followsFew: this.#hasFoundFew(round) });
   }
 
   #newRound(scope: string): Round {
-    return { from: this.#beginOf(scope), startedAt: this.#engine.env.now(), scope, missed: null, isComplete: false };
+    const [from, startedAt] = [this.#beginOf(scope), this.#engine.env.now()];
+    return { from, startedAt, scope, missed: null, examined: 0, parked: 0, followsFew: false, isComplete: false };
   }
 
   /** The text with which all names begin that are both in the feed and in a scope. */
@@ -384,7 +397,10 @@ export class Feed {
       () => false,
     );
     const round = this.#newRound('*');
-    if (stored !== null) Object.assign(round, { from: stored.nextTopic, startedAt: stored.startedAt, missed: '*' });
+    if (stored !== null) {
+      const { nextTopic: from, startedAt } = stored;
+      Object.assign(round, { from, startedAt, missed: '*', parked: Number.POSITIVE_INFINITY });
+    }
     this.servedAt = Math.max(this.servedAt, LONG_AGO + (stored?.storedAt ?? 0));
     if (shards.served.has(shard)) this.#rounds.set(shard, round);
     return round;

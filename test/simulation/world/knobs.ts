@@ -131,6 +131,7 @@ const SMALL: Readonly<Record<keyof Knobs, readonly number[]>> = {
   peerOfferMs: [5],
   smallTopicRows: [1, 3],
   busyTopicCommits: [2, 1_000_000],
+  fewTopics: [0, 4],
   listedLaterMs: [100, 1_000],
   quickPages: [0, 1],
   journaledContentBytes: [500, 20_000],
