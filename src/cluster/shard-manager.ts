@@ -194,7 +194,7 @@ export class ShardManager {
     if (this.#address !== null && !this.#isAnnounced) return 'this server has not joined the other servers yet';
     const [owner, other] = this.owners;
     if (owner?.address === null && owner.name !== this.name && other === undefined)
-      return 'a process that takes no calls, such as ebbmark audit, owns the topics';
+      return 'the owner of the topics takes no calls: it is still starting, or is a command such as ebbmark audit';
     if (this.#mover.hasFailedLoads) return 'this server failed to load some of its topics';
     this.#wasComplete ||= this.isComplete;
     const orphanedMs = this.#context.env.monotonic() - this.#allOwnedAt;
