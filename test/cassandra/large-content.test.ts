@@ -7,7 +7,8 @@ import { StoreUnavailableError } from '../../src/storage/store.ts';
 import type { DelayedRow, TaskRow } from '../../src/storage/tables.ts';
 import { type MemoryDatabase, tokenOfRow } from '../simulation/wide-column/memory-database.ts';
 import { inCalmCluster } from '../simulation/world/calm-cluster.ts';
-import { delayed, put, task } from '../storage/rows.ts';
+import { delayed, insertAll, log, put, task } from '../storage/rows.ts';
+import { times } from '../support/times.ts';
 import { memoryKeyspace } from './memory-keyspace.ts';
 
 const chunksIn = (data: MemoryDatabase) =>
@@ -110,6 +111,22 @@ test.each([
   expect(await keyspace.reader.find('delayed', [row])).toEqual([row]);
   expect((await keyspace.reader.range('delayed', row, '>=', row, 1)).rows).toEqual([row]);
   expect(reads.flatMap(({ mock }) => mock.settledResults.flatMap(({ value }) => value)).length).toBeLessThan(20);
+});
+
+test('a read of many tasks passes few of the deleted chunks under their keys (Q10)', async () => {
+  const { data, keyspace, store } = await memoryKeyspace();
+  const rows = times(60, (index) => task('t', KNOBS.segmentSize - 30 + index));
+  await insertAll(store, 'task', rows);
+  await insertAll(store, 'checkpoint', [{ ...log('t', 5), nextId: rows.at(-1)!.id + 1 }]);
+  await store.scan('apiKey', null, 1);
+  for (const { topic, tier, id } of rows) {
+    const cells = { topic, tier, id, segment: Math.floor(id / KNOBS.segmentSize), version: 0 };
+    const table = wideTableOf('task');
+    data.write(times(40, (name) => ({ kind: 'put', table, cells: { ...cells, part: `payload/${name}.9` }, time: 1 })));
+  }
+  const pages = vi.spyOn(keyspace.database, 'readRange');
+  expect(await store.readRange('task', rows[0]!, 50)).toEqual(rows.slice(0, 50));
+  expect(pages.mock.calls.length).toBeLessThanOrEqual(3);
 });
 
 test('chunks that were written ahead go if their commit brings another value', async () => {

@@ -151,6 +151,14 @@ export class TableReader {
     const read = () => this.#breaker.readRange({ ...query, limit: count, pageRows });
     const found = await this.#reads.run(nameIn(query.key), read, count);
     if (found.length < count) return { rows: assemble(table, found), last: null };
+    // Each task can have any number of deleted chunks (Q10). If they crowd the page, a read by key passes them by.
+    const deletedChunks = table === 'task' ? found.filter((row) => isPlaceholder(row) && row.part !== '') : [];
+    if (deletedChunks.length > count / 2) {
+      const first = found.find(({ id }) => (id as number) >= 0)!;
+      const ids = idsInSegment(first.id as number, Math.min(limit, KNOBS.readKeys));
+      const rows = await this.#readRows(table, { ...query.key, id: ids }, columns);
+      return { rows, last: rowOf(table, { ...first, id: ids.at(-1)! }) };
+    }
     // Leaves the last row to the next page, because this page may end between the chunks of its large content.
     const end = found.findLastIndex((row) => compareRows(table, row, found.at(-1)!) !== 0);
     if (end >= 0) return { rows: assemble(table, found.slice(0, end + 1)), last: rowOf(table, found[end]!) };
@@ -258,6 +266,10 @@ function readKeysOf(table: Table, keys: readonly object[]): readonly RowsQuery['
     return reads;
   });
 }
+
+/** Consecutive task ids: `count` of them, or as many as their segment has left. */
+const idsInSegment = (first: number, count: number): readonly number[] =>
+  Array.from({ length: Math.min(count, KNOBS.segmentSize - (first % KNOBS.segmentSize)) }, (_, index) => first + index);
 
 /** The part of a key that identifies its tenant, or an empty text. */
 const nameIn = ({ topic, prefix, name }: RowsQuery['key']): string => String(topic ?? prefix ?? name ?? '');
