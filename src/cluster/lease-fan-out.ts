@@ -254,9 +254,9 @@ export class LeaseFanOut {
         if (await this.#takeFrom(round, source, fromTier)) return;
         if (round.tasks.length > before) leasedFrom.add(source);
       }
-      // Stops if the servers gave fewer tasks than they had counted, so that lower tiers do not overtake the rest. A
-      // server withholds a task that is too large or must not be prefetched. A call without any task goes on, unless it
-      // only prefetches.
+      // A server may withhold a task that it has counted, because it is too large or must not be prefetched. Lower
+      // tiers must not overtake that task, so the call stops here. But a worker with a free slot needs at least one
+      // task, so its call goes on while it has none.
       if (round.tasks.length < expected && (round.tasks.length > 0 || isPrefetchOnly(request))) return;
       // A server stops counting at `max` tasks. If a server stopped in this tier, its counts of the lower tiers are
       // missing. Going on could then break the priority order. So the call returns its tasks, or counts the lower tiers

@@ -35,8 +35,8 @@ export class PeerUnreachableError extends Error {
 export const LOST = new Error('the answer is lost');
 
 /**
- * The fields of a peer that an RPC needs. `term` tells when the peer last got a shard, as far as the caller knows. The
- * peer refuses a write if it has regained a shard after that (`write-fence.ts`).
+ * The fields of a peer that an RPC needs. `term` is a fencing token: with it, the peer can refuse a write that was
+ * sent before the peer lost and regained the shard (`write-fence.ts`).
  */
 export type Peer = Pick<Server, 'name' | 'address' | 'secret'> & { readonly term?: number };
 

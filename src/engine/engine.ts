@@ -147,8 +147,8 @@ interface ExecuteOptions {
   /** Receives the size of each run of the decision, and may delay the next run (see `WriteWindow`). */
   readonly pacer?: Pacer;
   /**
-   * True if earlier steps of the same work may be durable. The write throttle then waits without a time limit, because
-   * `busy` would leave the work half done.
+   * Whether the decision continues work that has begun, such as a purge. It then waits for the write throttle without
+   * a time limit, because failing with `busy` would leave the work half done.
    */
   readonly isLongWork?: boolean;
 }

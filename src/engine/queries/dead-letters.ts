@@ -25,8 +25,8 @@ const READ_OF_RECENT = 20;
 /** Skipping this many discarded or redriven dead letters costs one read of the budget `READ`. */
 const GONE_PER_READ = 20;
 /**
- * The most groups in a summary. A scan keeps only a few times as many, because each takes up to 10 KB (Q10). So with
- * more reasons than this, the counts of the rare ones may be too low.
+ * The most groups of dead letters in a summary, one for each reason. A group takes up to 10 KB, so a scan drops rare
+ * groups when it has too many (Q10). Their counts may then be too low.
  */
 const GROUPS = 100;
 const TOPICS_OF_GROUP = 10;

@@ -141,8 +141,8 @@ export class OpenTasks extends Deadlines {
 }
 
 /**
- * The format of `openRanges`: the bounds of the id ranges, as `[0,to,from,…,to,from]`. The last range ends at the scan
- * cursor. A value that does not match is ignored, which is safe because the column only saves reads.
+ * The format of `openRanges`. `[0,10,500]` means the ids 0 to 9, and those from 500 up to the scan cursor. A value
+ * that does not match is ignored, which is safe because the column only saves reads.
  */
 const BOUNDS = /^\[0(,[1-9]\d*)*\]$/;
 

@@ -159,8 +159,9 @@ export class LargeContent {
   }
 
   /**
-   * Returns a write for each new value of at least `bytes` in the final row states of these commits. A value stays in
-   * the journal record unless its write succeeds.
+   * Returns the writes that store the large values of these commits in chunks. It skips a value that a later one of the
+   * commits replaces. A value stays in the journal record unless its write succeeds.
+   * @param bytes the size from which a value is large
    */
   writesOf(commits: readonly PendingCommit[], bytes: number, time: number): readonly ChunkWrite[] {
     const states = new Map<Entry, Row | null>();

@@ -32,8 +32,8 @@ export class PlaceholderMerger {
 
   /**
    * Call this before a read of `table` begins.
-   * @returns a function that merges a run from that read in the background. It skips the run while another merge is
-   *   running. The next listing finds a skipped or failed run again
+   * @returns a function that takes consecutive placeholders which that read has found, and merges them in the
+   *   background. It does nothing during another merge, because the next listing finds the placeholders again
    */
   beforeRead(table: Paged): (run: PlaceholderRun) => void {
     if (!this.#shardTable.owns(0)) return () => {};

@@ -10,8 +10,8 @@ export type SettleKind = (typeof SETTLE_KINDS)[number];
 const ENDING: ReadonlySet<SettleKind> = new Set(['ack', 'nack', 'release']);
 
 /**
- * One task of one enqueue call. A retry is a separate attempt, except that `perTopicCalls` merges the retries of
- * `enqueueMany`.
+ * One task of one enqueue call. Each retry of `enqueue` is a new attempt. All tries of one `enqueueMany` count as one
+ * (see `perTopicCalls`).
  */
 export interface EnqueueAttempt {
   readonly call: Call<'enqueue'>;
