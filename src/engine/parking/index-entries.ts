@@ -50,6 +50,9 @@ export function laneOf(log: Counts, isOrdered: boolean): number | null {
 export const skipsLane = ({ lanes }: { readonly lanes: number }, lane: number | null): boolean =>
   lane !== null && (lanes & (1 << lane)) === 0;
 
+const lacksListedAt = ({ lane, listedAt }: Pick<CheckpointRow, 'lane' | 'listedAt'>): boolean =>
+  lane !== null && (listedAt === null || listedAt < 0);
+
 /**
  * Checks a log's index entries: `lane` must fit the log's state, and `timerAt` must be set if the log needs a timer.
  * @returns the fault, or null
@@ -60,6 +63,7 @@ export function entryFault(log: CheckpointRow): string | null {
   const isStale = exact[0] === OTHER_LANE && lane !== null;
   // Accepts the lane for either value of the setting `ordered`, which may have changed since `lane` was stored.
   if (!isStale && !exact.includes(lane)) return `its lane is ${lane}, not ${exact[0]}`;
+  if (lacksListedAt(log)) return 'it has a lane, but no time at which it entered that lane';
   const hasWork = log.leased + (log.tier === DELAYED_TIER ? 0 : log.delayed) > 0 || log.trimMarks !== null;
   const needsTimer = isActive(log) && (hasWork || waitingDueAt(log) !== NEVER);
   return needsTimer && timerAt === null ? 'it has no timer' : null;
@@ -184,7 +188,8 @@ export class IndexEntries {
     const { state } = this.#engine;
     const lane = laneOf(log, log.topic.settings.ordered);
     if (!(isExact || this.isMisplaced(log))) return;
-    if (lane !== log.lane) Object.assign(state.edit(log), { lane, listedAt: lane === null ? null : now });
+    if (lane !== log.lane || lacksListedAt(log))
+      Object.assign(state.edit(log), { lane, listedAt: lane === null ? null : now });
     const { root } = log.topic.prefix;
     if (skipsLane(root, lane)) state.editRoot(root).lanes |= 1 << lane!;
   }

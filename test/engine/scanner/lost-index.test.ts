@@ -16,6 +16,7 @@ const FAR = 2 ** 45;
 const LOSSES = [
   ['checkpoint', { lane: null, listedAt: null }],
   ['checkpoint', { lane: 3 }],
+  ['checkpoint', { listedAt: -1 }],
   ['checkpoint', { timerAt: null }],
   ['checkpoint', { timerAt: FAR }],
   ['checkpoint', { lane: null, listedAt: null, timerAt: null }],
