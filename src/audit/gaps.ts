@@ -3,10 +3,11 @@
  *
  * The trimmer deletes:
  * - All ids below `trimmed`.
- * - Fully settled segments (runs of ids) between `trimmed` and the scan cursor, except the log's first segment.
+ * - Fully settled segments (runs of ids) between `trimmed` and the scan cursor, except the log's first and last.
  *
  * It deletes a segment from front to back, so an unfinished deletion leaves a gap at the segment's start.
  */
+import { keptFrom } from '../engine/scheduling/retention.ts';
 import { isSettled } from '../engine/state/task-row.ts';
 import type { CheckpointRow, TaskRow } from '../storage/tables.ts';
 
@@ -49,13 +50,13 @@ export class GapFinder {
   #skipTo(to: number): void {
     const from = this.end;
     if (to <= from) return;
-    const { trimmed, completionCursor, scanCursor } = this.#log;
+    const { trimmed, completionCursor } = this.#log;
     const size = this.#segmentSize;
     const beginsSegment = from >= size && (from === trimmed || from % size === 0);
     // A gap that includes the completion cursor is a loss. That cursor points to the first unsettled task, and the
     // trimmer deletes only settled tasks.
     const hasOpenTask = from <= completionCursor && completionCursor < to;
-    if (beginsSegment && !hasOpenTask && this.#segmentEnd(to - 1) <= scanCursor) this.#doubtful = [from, to];
+    if (beginsSegment && !hasOpenTask && this.#segmentEnd(to - 1) <= keptFrom(this.#log)) this.#doubtful = [from, to];
     else this.#lost ??= [from, to];
   }
 

@@ -3,7 +3,7 @@
 import { entryFault, laneOf, waitingDueAt } from '../engine/parking/index-entries.ts';
 import { nextTick } from '../engine/scheduling/scheduler.ts';
 import { purgedCountOf, trackSize } from '../engine/state/checkpoints.ts';
-import { areCursorsInOrder, missingColumnsOf } from '../engine/state/invariants.ts';
+import { areCursorsInOrder, mayEndEarly, missingColumnsOf } from '../engine/state/invariants.ts';
 import { openRangesOf } from '../engine/state/open-tasks.ts';
 import { changed, dueTime, isOpen, isSettled, isUntouched, taskBytes } from '../engine/state/task-row.ts';
 import { areMarksValid } from '../engine/state/trim-marks.ts';
@@ -61,7 +61,12 @@ export async function checkLog(audit: Audit, stored: StoredLog): Promise<void> {
   if (faults.length === 0 && tally.uncovered !== null)
     faults.push(['wrong-ranges', `task ${tally.uncovered} is open, but outside the ranges ${log.openRanges}`]);
   faults.push(...markFaults(log), ...countFaults(log, tally.counts), ...timerFaults(audit, log, tally.openDueAt));
-  const cursors = cursorsOf(log, tally);
+  // A server quarantines a long log whose last task is missing. So the repair ends such a log at its last stored task.
+  const end = Math.max(tally.end, log.trimmed);
+  const repaired = { ...log, ...cursorsOf(log, tally), ...tally.counts };
+  const endsEarly = end < nextId && (mayEndEarly(log) || mayEndEarly(repaired));
+  if (endsEarly) faults.push(['cursor-order', `there is no task from ${end} on, but the next id is ${nextId}`]);
+  const cursors = cursorsOf(endsEarly ? { ...log, nextId: end } : log, tally);
   // Treats all ids below the first stored row as trimmed if the checkpoint is outdated. The trimmer may have deleted
   // those rows after the checkpoint was written, so they must not be reported as lost.
   if (isOutdated) cursors.trimmed = Math.max(cursors.trimmed, tally.first ?? 0);

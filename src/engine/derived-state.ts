@@ -156,9 +156,9 @@ export class DerivedState implements StateObserver {
     for (const task of loaded?.leased ?? []) leases.add(log, task);
     const row = log.toRow();
     assertComplete(row);
+    invariant(!loaded?.lacksLastTask, row, `the next id is ${log.nextId}, but the task before it is missing`);
     assertCheckpoint(row, log, open?.size ?? 0);
     invariant(!loaded?.hasSkippedTask, row, 'the scan cursor has passed a task that was never leased');
-    invariant(!loaded?.lacksLastTask, row, `the next id is ${log.nextId}, but the task before it is missing`);
     invariant(areMarksValid(log.trimMarks, log.nextId), row, 'the trim marks of a checkpoint are unreadable');
     open?.noteLoad(row);
     // Assigns these read-only fields without the undo log. No decision has seen the log yet, so there is nothing to

@@ -1,5 +1,6 @@
 /** A topic whose stored rows contradict each other is quarantined. All other topics go on. */
 import { expect } from 'vitest';
+import { auditStore } from '../../src/audit/audit.ts';
 import { StoreDamagedError } from '../../src/storage/store.ts';
 import type { CheckpointRow } from '../../src/storage/tables.ts';
 import { insertAll } from '../storage/rows.ts';
@@ -48,6 +49,27 @@ test.each<[string, Partial<CheckpointRow>]>([
   expect(await queue.why('a')).toMatchObject({ servable: false, blockers: [{ code: 'damaged' }] });
   await server.pass(3_600_000);
   expect(await server.store.readRange('task', key, 10)).toEqual(rows);
+});
+
+const FAR = 2 ** 40;
+
+test.each<Partial<CheckpointRow>>([
+  { nextId: FAR },
+  { nextId: FAR, scanCursor: FAR },
+  { nextId: FAR, scanCursor: FAR, completionCursor: FAR, leased: 0 },
+])('a checkpoint with %j, far beyond its last task, holds up nothing, and can be repaired', async (patch) => {
+  const server = await started();
+  await server.queue.enqueue('a', { payload: 1 });
+  await server.queue.lease();
+  server.damage('checkpoint', { topic: 'a', tier: 5 }, () => patch);
+  const queue = await server.start({ scanner: { intervalMs: 30_000 } });
+  await expect(queue.enqueue('a', { payload: 2 })).rejects.toMatchObject(damaged);
+  await server.pass(3_600_000);
+  expect((await queue.cursors('a')).scanner.lastPass).not.toBeNull();
+  await queue.stop();
+  await auditStore(server.openStore({}), { repair: true });
+  await (await server.start()).enqueue('a', { payload: 2 });
+  expect((await server.queue.cursors('a')).priorities).toMatchObject([{ nextId: 2 }]);
 });
 
 test('a count of a task that does not exist quarantines its topic, and starves no other', async ({ server }) => {

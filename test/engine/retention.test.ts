@@ -1,7 +1,7 @@
 /** Settled tasks stay in the store for their whole retention, whatever happens to the timers and the commits. */
 import { expect } from 'vitest';
 import { messageIdKey } from '../../src/core/message-keys.ts';
-import type { CheckpointRow } from '../../src/storage/tables.ts';
+import type { CheckpointRow, TaskRow } from '../../src/storage/tables.ts';
 import { ackAll, leasesOf } from '../support/queue.ts';
 import { test } from './support/fixtures.ts';
 import { NO_ROOM } from './support/parking.ts';
@@ -97,7 +97,8 @@ test('Q5: restarts do not keep settled tasks between many open ones, which end o
   }
   const storedSegments = async () =>
     new Set((await server.store.scan('task', null, 1_000)).map(({ id }) => Math.floor(id / 10)));
-  expect(await storedSegments()).toEqual(new Set(open.map((_, index) => 2 * index)));
+  // The last segment stays too, as a proof of where the log ends.
+  expect(await storedSegments()).toEqual(new Set([...open.map((_, index) => 2 * index), 99]));
   await server.pass(0.5 * RETENTION_MS);
   expect([...(await storedSegments())].slice(0, 4)).toEqual([0, 6, 8, 10]);
 });
@@ -118,10 +119,14 @@ test('a hundred million settled tasks behind one open task are deleted in bounde
   await server.queue.stop();
   const before = server.tables.find('checkpoint', { topic: 'a', tier: 5 }) as CheckpointRow;
   const columns = { nextId: 1e8, scanCursor: 1e8, openRanges: '[0,1,100000000]', trimMarks: `[${server.clock.now},0]` };
-  server.tables.apply([{ table: 'checkpoint', before, after: { ...before, ...columns } }]);
+  const first = server.tables.find('task', { topic: 'a', tier: 5, id: 0 }) as TaskRow;
+  server.tables.apply([
+    { table: 'checkpoint', before, after: { ...before, ...columns } },
+    { table: 'task', before: null, after: { ...first, id: 1e8 - 1, status: 'done' } },
+  ]);
   const queue = await server.start();
   await server.pass(2 * 3_600_000);
-  expect((await queue.cursors('a')).priorities).toMatchObject([{ completionCursor: 0, segments: 1 }]);
+  expect((await queue.cursors('a')).priorities).toMatchObject([{ completionCursor: 0, segments: 2 }]);
   await queue.settle({ ack: [{ leaseId: task!.leaseId }] });
   expect((await queue.cursors('a')).priorities).toMatchObject([{ completionCursor: 1e8 }]);
 });

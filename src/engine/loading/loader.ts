@@ -39,7 +39,7 @@ import {
   type TopicRequest,
   topicOf,
 } from '../state/cache-miss.ts';
-import { areCursorsInOrder } from '../state/invariants.ts';
+import { areCursorsInOrder, mayEndEarly } from '../state/invariants.ts';
 import { OpenTasks, openRangesOf } from '../state/open-tasks.ts';
 import { type Prefix, prefixesOf } from '../state/prefixes.ts';
 import { ReadBudget, reserve, withReserved } from '../state/read-budget.ts';
@@ -92,6 +92,9 @@ interface LoadingTopic {
 
 type RowOfPrefix = (key: KeyOf<'prefixCount'>) => PrefixCountRow | null;
 
+/** The task ids from `from` up to, but excluding, `to`. */
+type IdRange = { readonly from: number; readonly to: number };
+
 /** The tasks of a range of ids. The next range begins at `to`. */
 interface TaskRange {
   readonly rows: readonly TaskRow[];
@@ -110,7 +113,7 @@ export interface LoadedOpenTasks {
   readonly leased: readonly TaskRow[];
   /** Whether a task below the scan cursor was never leased. Only damage causes that. */
   readonly hasSkippedTask: boolean;
-  /** Whether the task below `nextId` is missing, which only damage causes. See `hasLongSettledRun`. */
+  /** Whether the task below `nextId` is missing, which only damage causes. See `mayEndEarly`. */
   readonly lacksLastTask: boolean;
 }
 
@@ -602,23 +605,25 @@ export class Loader {
 
   async #readOpenOf(checkpoint: CheckpointRow): Promise<LoadedOpenTasks> {
     const [open, leased] = [new OpenTasks(), [] as TaskRow[]];
-    let [hasSkippedTask, lacksLastTask] = [false, hasLongSettledRun(checkpoint)];
+    let [hasSkippedTask, lacksLastTask] = [false, mayEndEarly(checkpoint)];
     const visit = (row: TaskRow): void => {
-      if (row.id === checkpoint.nextId - 1) lacksLastTask = false;
       if (row.id >= checkpoint.scanCursor) return;
       if (isOpen(row)) open.track(null, row, false, UNRECORDED);
       hasSkippedTask ||= isUntouched(row);
       if (row.status === 'leased') leased.push({ ...row, ...NO_CONTENT });
     };
     const hasHeads = this.#context.store.readTaskHeads !== undefined;
-    await (hasHeads ? this.#visitHeads(checkpoint, visit) : this.#visitRows(checkpoint, visit));
+    const visitPages = (hasHeads ? this.#visitHeads : this.#visitRows).bind(this, checkpoint);
+    const lastTask = { from: checkpoint.nextId - 1, to: checkpoint.nextId };
+    if (lacksLastTask) await visitPages([lastTask], () => (lacksLastTask = false));
+    if (!lacksLastTask) await visitPages(openPagesOf(checkpoint), visit);
     return { open, leased, hasSkippedTask, lacksLastTask };
   }
 
-  /** Visits each row that may be an open task. Each page is a step, as many logs may be loading at once (Q10). */
-  async #visitRows(log: CheckpointRow, visit: (row: TaskRow) => void): Promise<void> {
+  /** Visits the rows of some pages of a log. Each page is a step, as many logs may be loading at once (Q10). */
+  async #visitRows(log: CheckpointRow, pages: Iterable<IdRange>, visit: (row: TaskRow) => void): Promise<void> {
     const isLongWork = log.scanCursor - log.completionCursor > KNOBS.fewOpenTasks;
-    for (const page of openPagesOf(log)) {
+    for (const page of pages) {
       for (let id = page.from; id < page.to;) {
         if (isLongWork) await this.#turn(log.topic);
         const { rows, to } = await this.readTasks(log, id, page.to - id, this.budget.topics);
@@ -632,32 +637,31 @@ export class Loader {
    * Like `#visitRows`, for a remote store. It reads only the heads of tasks: their rows without the long columns. It
    * reads pages in parallel, and retries a timed-out page, so that one time-out does not restart a long load.
    */
-  async #visitHeads(log: CheckpointRow, visit: (row: TaskRow) => void): Promise<void> {
+  async #visitHeads(log: CheckpointRow, pages: Iterable<IdRange>, visit: (row: TaskRow) => void): Promise<void> {
     const [{ topic, tier }, { store }] = [log, this.#context];
-    const read = async ({ from, to }: { from: number; to: number }): Promise<readonly TaskRow[]> => {
+    const read = async ({ from, to }: IdRange): Promise<readonly TaskRow[]> => {
       this.#checkOwner('topic', { topic });
       const heads = await locateDamage([log], () => store.readTaskHeads!({ topic, tier, id: from }, to - from));
       return heads.filter(({ id }) => id < to);
     };
-    const readOrRetry = (page: { from: number; to: number }, index: number) =>
+    const readOrRetry = (page: IdRange, index: number) =>
       read(page).catch((error: unknown) => {
         // Retries a timed-out page once, so that the pages read so far are not wasted. The first pages get no retry:
         // little is lost yet, and a quick failure lets callers skip the topic sooner.
         if (index < KNOBS.parallelPages || !(error instanceof PartitionTimeoutError)) throw error;
         return pause(this.#context, PAGE_RETRY_MS).then(() => read(page));
       });
-    for await (const rows of pMapIterable(openPagesOf(log), readOrRetry, { concurrency: KNOBS.parallelPages }))
+    for await (const rows of pMapIterable(pages, readOrRetry, { concurrency: KNOBS.parallelPages }))
       rows.forEach(visit);
   }
 }
 
-/** Splits the id ranges that contain a log's open tasks into pages. It may add the last task (`hasLongSettledRun`). */
-function* openPagesOf(log: CheckpointRow): Generator<{ from: number; to: number }> {
+/** Splits the id ranges that contain a log's open tasks into pages. */
+function* openPagesOf(log: CheckpointRow): Generator<IdRange> {
   for (const range of openRangesOf(log)) {
     for (let { from } = range; from < range.to; from += KNOBS.readAheadTasks)
       yield { from, to: Math.min(range.to, from + KNOBS.readAheadTasks) };
   }
-  if (hasLongSettledRun(log)) yield { from: log.nextId - 1, to: log.nextId };
 }
 
 /**
@@ -665,14 +669,7 @@ function* openPagesOf(log: CheckpointRow): Generator<{ from: number; to: number 
  * then be endless.
  */
 const needsTaskReads = (log: CheckpointRow): boolean =>
-  (log.completionCursor < log.scanCursor || hasLongSettledRun(log)) && areCursorsInOrder(log);
-
-/**
- * Whether many ids after the scan cursor are not counted as ready. Cancelled tasks explain that, but so does a damaged
- * `nextId`, which would make each walk over the log endless. So the load checks that the log's last task exists.
- */
-const hasLongSettledRun = ({ scanCursor, nextId, ready }: CheckpointRow): boolean =>
-  nextId - scanCursor - ready > KNOBS.stepRows;
+  (log.completionCursor < log.scanCursor || mayEndEarly(log)) && areCursorsInOrder(log);
 
 const pagesOfOpenTasks = (log: CheckpointRow): number =>
   openRangesOf(log).reduce((pages, { from, to }) => pages + Math.ceil((to - from) / KNOBS.readAheadTasks), 0);

@@ -44,6 +44,13 @@ function hasOpenMark(log: Log, settledAt: number): boolean {
   return last?.to === null && settledAt <= last.at + last.spanMs;
 }
 
+/**
+ * The first id whose segment stays, even if its tasks are settled behind an open task. The last task of a log always
+ * stays, because a load takes its absence for damage.
+ */
+export const keptFrom = ({ scanCursor, nextId }: Pick<Log, 'scanCursor' | 'nextId'>): number =>
+  Math.min(scanCursor, nextId - 1);
+
 export class Retention {
   readonly #state: State;
   readonly #store: Pick<Store, 'segmentSize' | 'trimRows' | 'fitTrim'>;
@@ -195,13 +202,13 @@ export class Retention {
     if (!this.#hasSegmentsBetweenCursors(log)) return [];
     const occupied = new Set(Array.from(log.open ?? [], (id) => this.#segmentOf(id)));
     const first = this.#segmentOf(log.completionCursor) + 1;
-    const between = Array.from({ length: this.#segmentOf(log.scanCursor) - first }, (_, index) => first + index);
+    const between = Array.from({ length: this.#segmentOf(keptFrom(log)) - first }, (_, index) => first + index);
     const settled = between.filter((segment) => !occupied.has(segment));
     return settled.filter((segment) => !marks.some((mark) => keeps(mark, segment)));
   }
 
-  #hasSegmentsBetweenCursors({ completionCursor, scanCursor }: Log): boolean {
-    return this.#segmentOf(scanCursor) > this.#segmentOf(completionCursor) + 1;
+  #hasSegmentsBetweenCursors(log: Log): boolean {
+    return this.#segmentOf(keptFrom(log)) > this.#segmentOf(log.completionCursor) + 1;
   }
 
   #segmentOf(id: number): number {

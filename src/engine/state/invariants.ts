@@ -6,6 +6,7 @@
  * quarantined topic can still be read, but each change fails with `topic-damaged`, and workers get none of its tasks.
  * All other topics go on.
  */
+import { KNOBS } from '../../core/knobs.ts';
 import type { CheckpointRow, TaskRow } from '../../storage/tables.ts';
 import { DELAYED_TIER, TABLES } from '../../storage/tables.ts';
 import { isSettled } from './task-row.ts';
@@ -57,6 +58,13 @@ export function assertComplete(row: CheckpointRow): void {
 
 export const areCursorsInOrder = ({ trimmed, completionCursor, scanCursor, nextId }: Checkpoint): boolean =>
   0 <= trimmed && trimmed <= completionCursor && completionCursor <= scanCursor && scanCursor <= nextId;
+
+/**
+ * Whether a load must check that the last task of a log exists. A damaged `nextId` would make each walk over the log
+ * endless. It is possible if the log is long, or if many ids after the scan cursor are not counted as ready.
+ */
+export const mayEndEarly = ({ trimmed, scanCursor, nextId, ready }: Checkpoint): boolean =>
+  nextId - trimmed > KNOBS.stepRows ** 2 || nextId - scanCursor - ready > KNOBS.stepRows;
 
 function cursorFault(before: Checkpoint, after: Checkpoint): string | null {
   if (!areCursorsInOrder(after)) return 'the cursors are out of order';
