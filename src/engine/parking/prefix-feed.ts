@@ -274,7 +274,8 @@ export class Feed {
     const round = this.#rounds.get(shard) ?? (await this.#resume(shard));
     const lanes = lanesIn(this.#lanes & (state.prefixes.rootOf(shard)?.lanes ?? 0));
     const { entries, next } = await store.readActive(shard, lanes, round.from, limit);
-    const selected = entries.filter(({ topic }) => topic.startsWith(this.#beginOf(round.scope)));
+    const begin = this.#beginOf(round.scope);
+    const selected = entries.filter(({ topic }) => topic.startsWith(begin));
     const isLater = (at: number): boolean => at > round.startedAt + KNOBS.listedLaterMs && at <= env.now();
     // If another scan will follow (`missed`), this scan leaves new index entries to it (`KNOBS.listedLaterMs`).
     // Workers could idle for minutes until then. So if the feed has no topic queued, it unparks up to `room` of them.
