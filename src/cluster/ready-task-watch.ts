@@ -9,6 +9,7 @@
 import { type Environment, whenOver } from '../api/environment.ts';
 import type { LeaseRequest } from '../api/queue.ts';
 import { ALL_TIERS, LEASE_TASKS } from '../core/bounds.ts';
+import { CountsByKey } from '../core/counts-by-key.ts';
 import { KNOBS } from '../core/knobs.ts';
 import { roomInShare } from '../core/quota.ts';
 import { LOST, PEER_TIMEOUT_MS } from './peer-client.ts';
@@ -228,8 +229,7 @@ export class Selections {
   /** The selections without a running call, least recently used first, each with its cost. */
   readonly #idle = new Map<Selection, number>();
   /** The total cost of the idle selections, by the id of their API key. */
-  readonly #costOfKeys = new Map<string | undefined, number>();
-  #totalCost = 0;
+  readonly #costs = new CountsByKey();
 
   constructor(env: Env) {
     this.#env = env;
@@ -275,7 +275,7 @@ export class Selections {
   /** Evicts selections that are no longer in use, until this one fits. @returns whether it fits */
   #makeRoomFor({ filter: { key }, cost }: Selection): boolean {
     const budget = { limit: KNOBS.idleWatches, share: key?.share ?? 1 };
-    const fits = () => roomInShare(budget, this.#costOfKeys.get(key?.id) ?? 0, this.#totalCost) >= cost;
+    const fits = () => roomInShare(budget, this.#costs.of(key?.id), this.#costs.all) >= cost;
     for (const oldest of this.#idle.keys()) {
       if (fits() || oldest.isInUse) break;
       this.#remove(oldest);
@@ -285,15 +285,8 @@ export class Selections {
 
   /** @param cost 0: the selection is not idle */
   #setIdleCost(selection: Selection, cost: number): void {
-    const id = selection.filter.key?.id;
-    const added = cost - (this.#idle.get(selection) ?? 0);
-    setOrDelete(this.#idle, selection, cost);
-    setOrDelete(this.#costOfKeys, id, (this.#costOfKeys.get(id) ?? 0) + added);
-    this.#totalCost += added;
+    this.#costs.add(selection.filter.key?.id, cost - (this.#idle.get(selection) ?? 0));
+    if (cost === 0) this.#idle.delete(selection);
+    else this.#idle.set(selection, cost);
   }
-}
-
-function setOrDelete<K>(amounts: Map<K, number>, key: K, amount: number): void {
-  if (amount === 0) amounts.delete(key);
-  else amounts.set(key, amount);
 }

@@ -8,7 +8,9 @@
  * A lease call *pins* its feeds while it searches, and eviction takes such feeds last. Without pins, concurrent calls
  * could evict each other's finished feeds, and none would ever have all its feeds at once.
  */
+
 import { TIERS } from '../../core/bounds.ts';
+import { CountsByKey } from '../../core/counts-by-key.ts';
 import { QueueError } from '../../core/errors.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { Semaphore } from '../../core/semaphore.ts';
@@ -58,23 +60,6 @@ interface Entry extends Linked<Entry> {
   /** The feed refers to its pin, and not the reverse, so that a call keeps no evicted feed in memory. */
   pin: { isActive: boolean } | null;
   isPausing: boolean;
-}
-
-/** A count for each API key, and their total. Undefined stands for the calls without a key. */
-class CountsByKey {
-  all = 0;
-  readonly #counts = new Map<string | undefined, number>();
-
-  of(key: string | undefined): number {
-    return this.#counts.get(key) ?? 0;
-  }
-
-  add(key: string | undefined, by: number): void {
-    const count = this.of(key) + by;
-    if (count === 0) this.#counts.delete(key);
-    else this.#counts.set(key, count);
-    this.all += by;
-  }
 }
 
 export class FeedCache {
