@@ -54,17 +54,6 @@ export interface ScannerOptions {
   readonly intervalMs?: number;
 }
 
-export type Clock = Pick<Environment, 'now' | 'monotonic'>;
-
-/**
- * Returns a topic's settings with `blockedUntil` converted to the monotonic clock. Limits use that clock, because a
- * correction of the wall clock could shorten a cooldown.
- */
-export const settingsBy = <S extends { readonly blockedUntil: number | null }>(clock: Clock, settings: S): S =>
-  settings.blockedUntil === null
-    ? settings
-    : { ...settings, blockedUntil: settings.blockedUntil - clock.now() + clock.monotonic() };
-
 export { pause, whenOver, within } from '../core/runtime.ts';
 
 const COUNT_DIGITS = 4;

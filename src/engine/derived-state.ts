@@ -35,7 +35,7 @@ import { configOf, type Log, type Topic } from './state/topic.ts';
 import { areMarksValid } from './state/trim-marks.ts';
 
 /** The parts of the engine that hold derived state. */
-interface Parts extends Statistics, Pick<ParkingContext, 'env' | 'state' | 'scheduler'> {
+interface Parts extends Statistics, Pick<ParkingContext, 'env' | 'limitClock' | 'state' | 'scheduler'> {
   readonly leases: LeaseIndex;
   readonly activity: Activity;
   readonly shards: Shards;
@@ -223,13 +223,13 @@ export class DerivedState implements StateObserver {
 
   /** Counts the start or the end of a lease against the topic's limits (Q9). */
   #updateLimits(topic: Topic, hasLeaseEnded: boolean): void {
-    const { state, env } = this.#engine;
+    const { state, limitClock } = this.#engine;
     const { settings } = topic;
     if (!hasLimits(settings)) {
       if (topic.limits !== null) state.undo.set(topic, 'limits', null);
       return;
     }
-    const [limits, now] = [topic.limitState(env), env.monotonic()];
+    const [limits, now] = [topic.limitState(limitClock), limitClock.stamp()];
     state.undo.set(topic, 'limits', hasLeaseEnded ? afterSettle(limits, now) : afterLease(limits, settings, 1, now));
   }
 

@@ -55,6 +55,7 @@ import { StepScheduler } from './scheduling/step-scheduler.ts';
 import { type SystemTimer, TimerQueue } from './scheduling/timer-queue.ts';
 import { CacheMiss } from './state/cache-miss.ts';
 import { DecisionTooLargeError } from './state/decision-too-large.ts';
+import { LimitClock } from './state/limit-clock.ts';
 import { MAX_CACHE_BYTES, MemoryBudget, type MemoryLimits } from './state/memory-budget.ts';
 import { PendingReports } from './state/pending-reports.ts';
 import { Residents } from './state/residents.ts';
@@ -157,6 +158,7 @@ export class Engine {
   /** The store, without its range reads. Use the loader for those, because it limits the bytes that they read. */
   readonly store: Omit<Store, 'readRange' | 'readDelayed' | 'readTaskHeads'>;
   readonly env: EngineOptions;
+  readonly limitClock: LimitClock;
   readonly state: State;
   readonly derived: DerivedState;
   readonly scheduler: Scheduler;
@@ -214,6 +216,7 @@ export class Engine {
     const timed = timedStore(store, this.metrics, env.monotonic);
     this.store = timed;
     this.env = env;
+    this.limitClock = new LimitClock(env);
     this.steps = new StepScheduler(env, isRemote(store));
     this.sleepers = new SleepingServices(env);
     this.walkPrefixes = on.walksDue;
@@ -243,7 +246,7 @@ export class Engine {
     this.derived = derived;
     this.state = state;
     const retention = new Retention(state, store, () => this.memory.isTightOnLeases);
-    this.scheduler = new Scheduler(state.topics, retention, env, {
+    this.scheduler = new Scheduler(state.topics, retention, env, this.limitClock, {
       ...on,
       woken: () => void this.commits.join(),
       admits: (topic) => this.feeder.admits(topic),

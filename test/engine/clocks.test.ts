@@ -3,6 +3,7 @@ import { expect, onTestFinished, test } from 'vitest';
 import { openQueue } from '../../src/index.ts';
 import { ackAll, releaseAll, testQueue } from '../support/queue.ts';
 import { tempFile } from '../support/temp.ts';
+import { Server } from './support/server.ts';
 
 test('a topic that is blocked until a time is served from then on', async () => {
   const queue = await openQueue({ store: 'sqlite::memory:' });
@@ -18,6 +19,29 @@ test('a topic that is blocked until a time is served from then on', async () => 
   expect(Date.now()).toBeGreaterThanOrEqual(blockedUntil);
   expect((await queue.why('t')).blockers).toMatchObject([{ code: 'no-ready-task' }]);
 });
+
+test.each([{ minIntervalMs: 600_000 }, { cooldownMs: 600_000 }, { rate: { tasks: 1, perMs: 600_000, burst: 1 } }])(
+  'jumps of the clock do not shorten the limit %j of an evicted topic',
+  async (limit) => {
+    const server = new Server();
+    let jumpedMs = 0;
+    const queue = await server.start({ topicBytes: 1, now: () => server.clock.now + jumpedMs });
+    await queue.configure('t', limit);
+    await queue.enqueue('t', [{ payload: 1 }, { payload: 2 }]);
+    await ackAll(queue, await queue.lease());
+    for (const ms of [500, 3_600_000]) {
+      await queue.enqueue('other', { payload: 'This commit evicts topics.', delayMs: 86_400_000 });
+      await server.pass(290_000);
+      expect(queue.status().residentTopics).toBe(0);
+      jumpedMs += ms;
+      expect(await queue.lease({ topics: ['t'] })).toEqual([]);
+    }
+    await server.pass(19_900);
+    expect(await queue.lease({ topics: ['t'] })).toEqual([]);
+    await server.pass(100);
+    expect(await queue.lease({ topics: ['t'] })).toMatchObject([{ payload: 2 }]);
+  },
+);
 
 test('a message id and a producer work after a fast clock has expired their rows, and was set back', async () => {
   const { queue, env } = await testQueue();

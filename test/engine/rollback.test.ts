@@ -149,7 +149,7 @@ test.each([
   await configure(engine, 'p/*', { retentionMs: 300_000 });
   await configure(engine, TOPIC, settings);
   // The first read of a topic's limits caches them without an undo entry.
-  engine.state.topic(TOPIC).allowance(clock.environment);
+  engine.state.topic(TOPIC).allowance(engine.limitClock);
   const plain = [1, 2, 3, 4, 5, 6].map((payload) => ({ payload, messageId: `m${payload}` }));
   const special = [{ delayMs: 2_000 }, { delayMs: 90_000 }, { ttlMs: 3_000 }, { ttlMs: 99_000 }];
   const tasks = [...plain, ...special.map((more) => ({ payload: 'x'.repeat(9_000), ...more }))];

@@ -71,7 +71,7 @@ async function readAhead(engine: Engine, request: CheckedLease, calls: number): 
     const requests = topics.flatMap((topic) => {
       if (!engine.scheduler.isLeasable(topic, request.tiers)) return [];
       const log = logsInOrder(topic, request.tiers).find(({ ready }) => ready > 0);
-      const count = Math.min(Math.ceil(tasks / topics.length), topic.allowance(engine.env).allowed);
+      const count = Math.min(Math.ceil(tasks / topics.length), topic.allowance(engine.limitClock).allowed);
       return log === undefined ? [] : uncachedFrontOf(log, count);
     });
     if (requests.length > 0) throw new CacheMiss(withinBytes(requests, (one) => engine.loader.largeBytesOf([one])));

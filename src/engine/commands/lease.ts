@@ -309,12 +309,12 @@ const weightOf = (shares: readonly Share[]): number =>
   shares.reduce((sum, { topic }) => sum + topic.settings.weight, 0);
 
 /** How many tasks one call may take from a topic now. */
-export function allowedIn({ env }: Engine, topic: Topic, { maxPerTopic }: CheckedLease): number {
+export function allowedIn({ limitClock }: Engine, topic: Topic, { maxPerTopic }: CheckedLease): number {
   // A worker may run the tasks of one lease call in parallel. So the call takes only one task of an ordered topic,
   // unless it sets `maxPerTopic`.
   const inOrder = maxPerTopic === Number.POSITIVE_INFINITY ? 1 : Math.min(maxPerTopic, ORDERED_LEASE_TASKS);
   const limit = topic.settings.ordered ? inOrder : maxPerTopic;
-  return Math.min(limit, topic.allowance(env).allowed);
+  return Math.min(limit, topic.allowance(limitClock).allowed);
 }
 
 function shareOf(engine: Engine, call: Call, topic: Topic): Share {

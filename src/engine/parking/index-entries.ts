@@ -224,9 +224,9 @@ export class IndexEntries {
   }
 
   #limitsEndAt(topic: Topic, now: number): number {
-    const { env } = this.#engine;
-    const { nextAt } = topic.allowance(env);
-    return nextAt === null ? NEVER : now + Math.ceil(nextAt - env.monotonic());
+    const { limitClock } = this.#engine;
+    const { nextAt } = topic.allowance(limitClock);
+    return nextAt === null ? NEVER : now + Math.ceil(nextAt - limitClock.now());
   }
 }
 

@@ -6,11 +6,13 @@ import type { Counters } from '../counters.ts';
 import type { TopicsUnavailableError } from '../loading/unavailable-topics.ts';
 import type { TopicScan } from '../queries/topic-scan.ts';
 import type { Scheduler } from '../scheduling/scheduler.ts';
+import type { LimitClock } from '../state/limit-clock.ts';
 import type { State } from '../state/state.ts';
 import type { GroupCommit } from '../writing/group-commit.ts';
 
 export interface ParkingContext {
   readonly env: Pick<Environment, 'now' | 'random' | 'monotonic' | 'timer' | 'isTenantActive'>;
+  readonly limitClock: LimitClock;
   readonly store: Pick<Store, 'checkpoints' | 'readActive' | 'readTimers' | 'shards'>;
   readonly state: State;
   readonly scheduler: Scheduler;

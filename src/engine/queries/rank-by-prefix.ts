@@ -36,7 +36,7 @@ export const rankingBelow = (engine: Engine, prefix: string, only: readonly stri
   engine.queryCache.share(`topics of ${prefix}`, () => rankAll(engine, prefix, only), only);
 
 async function rankAll(engine: Engine, prefix: string, only: readonly string[] | null): Promise<Ranking> {
-  const { topicScan, env, scheduler } = engine;
+  const { topicScan, env, scheduler, limitClock } = engine;
   // Without this pause, a series of short scans would block the event loop.
   await topicScan.pause(only?.[0] ?? prefix);
   const at = env.now();
@@ -45,7 +45,8 @@ async function rankAll(engine: Engine, prefix: string, only: readonly string[] |
   let since = Number.POSITIVE_INFINITY;
   /** A topic is stuck if a limit holds it back or no worker asks for it. A mere backlog does not count. */
   const isStuck = (topic: Topic): boolean =>
-    topic.allowance(env).allowed === 0 || !scheduler.workers.hasAsked(topic.name, tiersWithWork(topic), env.now());
+    topic.allowance(limitClock).allowed === 0 ||
+    !scheduler.workers.hasAsked(topic.name, tiersWithWork(topic), env.now());
   const visit = (topic: Topic, stats: TopicStats): void => {
     if (stats.readySince < since) since = stats.readySince;
     for (const { order, rankOf, best } of first) {

@@ -75,9 +75,9 @@ export function blockersOf(engine: Engine, topic: Topic, namesTasks = false): re
     const [detail, remedy] = [`The topic is damaged: ${topic.damage}.`, 'Stop the servers, and run `ebbmark audit`.'];
     return [{ code: 'damaged', detail, until: null, remedy, leases: [] }];
   }
-  const { env } = engine;
-  const timeOfDay = (at: number | null) => (at === null ? null : Math.round(at - env.monotonic() + env.now()));
-  const limits = topic.closedBy(env).map(({ limit, until }) => ({
+  const { env, limitClock } = engine;
+  const timeOfDay = (at: number | null) => (at === null ? null : Math.round(at - limitClock.now() + env.now()));
+  const limits = topic.closedBy(limitClock).map(({ limit, until }) => ({
     ...limitBlocker(topic, engine.state.prefixes.sourcesOf(topic.name), limit),
     // Takes `blockedUntil` straight from the settings. Converting it to monotonic time and back could shift it by a
     // millisecond.

@@ -5,11 +5,13 @@
  * Timers and wake-ups are not in the undo log. Instead, the scheduler recomputes them from a topic's state after each
  * decision, rollback and load. A timer that fires too early is harmless: it finds no work, and is set again.
  */
+
 import { type Environment, within } from '../../api/environment.ts';
 import { RecentWorkers } from '../../api/recent-workers.ts';
 import { DUE_TICK_MS } from '../../core/bounds.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { DELAYED_TIER, type KeyOf, type TaskRow } from '../../storage/tables.ts';
+import type { LimitClock } from '../state/limit-clock.ts';
 import type { Topic } from '../state/topic.ts';
 import { LeaseWaiters } from './lease-waiters.ts';
 import { ReadyTopics } from './ready-topics.ts';
@@ -101,16 +103,19 @@ export class Scheduler {
   readonly #backoffs: TimerQueue<string>;
   readonly #topics: ReadonlyMap<string, Topic>;
   readonly #env: Pick<Environment, 'monotonic' | 'now' | 'random'>;
+  readonly #limitClock: LimitClock;
   readonly #on: SchedulerHooks;
 
   constructor(
     topics: ReadonlyMap<string, Topic>,
     retention: Retention,
     env: Pick<Environment, 'monotonic' | 'now' | 'random' | 'timer'>,
+    limitClock: LimitClock,
     on: SchedulerHooks,
   ) {
     this.#topics = topics;
     this.#env = env;
+    this.#limitClock = limitClock;
     this.#on = on;
     this.retention = retention;
     this.readyTopics = new ReadyTopics(topics);
@@ -185,7 +190,7 @@ export class Scheduler {
       this.readyTopics.delete(topic);
       return;
     }
-    const { allowed, nextAt } = topic.allowance(this.#env);
+    const { allowed, nextAt } = topic.allowance(this.#limitClock);
     if (allowed >= 1 && !this.isBackingOff(topic.name)) {
       if (topic.isParked && this.#on.admits(topic)) this.#unpark(topic);
       if (!topic.isParked && this.readyTopics.add(topic)) this.#on.joined(topic);
@@ -205,7 +210,7 @@ export class Scheduler {
    * @param tiers null: all tiers
    */
   isLeasable(topic: Topic, tiers: ReadonlySet<number> | null): boolean {
-    return isServable(topic, tiers) && topic.allowance(this.#env).allowed >= 1 && !this.isBackingOff(topic.name);
+    return isServable(topic, tiers) && topic.allowance(this.#limitClock).allowed >= 1 && !this.isBackingOff(topic.name);
   }
 
   /**

@@ -5,7 +5,7 @@
  * A server may hold a million of each, so both save memory. Empty collections are null, and there are no `#private`
  * methods, which would cost eight bytes for each object in V8.
  */
-import { type Clock, settingsBy } from '../../api/environment.ts';
+
 import type { TopicCounts } from '../../api/queue.ts';
 import { type Allowance, allowanceOf, closedBy, hasLimits, type LimitState } from '../../core/allowance.ts';
 import { DEAD_TIER, ORDERED_TIER, TIERS } from '../../core/bounds.ts';
@@ -14,6 +14,7 @@ import type { TopicSettings } from '../../core/settings.ts';
 import { type CheckpointRow, DELAYED_TIER, isActive, type TaskRow, type TopicRow } from '../../storage/tables.ts';
 import type { CacheEntry } from './cache-entry.ts';
 import type { Expiries } from './expiries.ts';
+import type { LimitClock } from './limit-clock.ts';
 import type { OpenTasks } from './open-tasks.ts';
 import { waitsFor } from './ordered-topics.ts';
 import { type Prefix, SettingsLayer } from './prefixes.ts';
@@ -396,23 +397,21 @@ export class Topic {
   }
 
   /** How many more tasks may be leased now, given the topic's limits (Q9), its setting `ordered`, and a purge. */
-  allowance(clock: Clock): Allowance {
+  allowance(clock: LimitClock): Allowance {
     if (waitsFor(this) !== null || this.isBehindPurge) return NO_LEASES;
     if (!hasLimits(this.settings)) return UNLIMITED;
-    const settings = settingsBy(clock, this.settings);
-    return allowanceOf(this.limitState(clock), this.leasedRows, settings, clock.monotonic());
+    return allowanceOf(this.limitState(clock), this.leasedRows, clock.convert(this.settings), clock.now());
   }
 
   /** The limits that prevent a lease now, each with the monotonic time at which it ends. */
-  closedBy(clock: Clock): ReturnType<typeof closedBy> {
-    return closedBy(this.limitState(clock), this.leasedRows, settingsBy(clock, this.settings), clock.monotonic());
+  closedBy(clock: LimitClock): ReturnType<typeof closedBy> {
+    return closedBy(this.limitState(clock), this.leasedRows, clock.convert(this.settings), clock.now());
   }
 
-  limitState(clock: Clock): LimitState {
+  limitState(clock: LimitClock): LimitState {
     if (this.limits !== null) return this.limits;
-    // Converts the latest stored time to monotonic time. A future time, from a clock that was ahead, counts as now.
     const last = (times: readonly (number | null)[]): number =>
-      Math.min(0, Math.max(...times.map((at) => at ?? Number.NEGATIVE_INFINITY)) - clock.now()) + clock.monotonic();
+      clock.pastTime(Math.max(...times.map((at) => at ?? Number.NEGATIVE_INFINITY)));
     const lastLeaseAt = last(this.logs.map(({ leasedAt }) => leasedAt));
     const lastSettledAt = last(this.logs.map(({ settledAt }) => settledAt));
     // The store does not keep the token bucket of the rate limit. So this assumes that the last lease emptied the

@@ -101,8 +101,8 @@ export const MUTANTS: readonly Mutant[] = [
   one(
     'allowance-ignored',
     'a lease ignores the limits of its topic',
-    'Math.min(limit, topic.allowance(env).allowed)',
-    'Math.min(limit, topic.allowance(env).allowed > 0 ? 1e9 : 0)',
+    'Math.min(limit, topic.allowance(limitClock).allowed)',
+    'Math.min(limit, topic.allowance(limitClock).allowed > 0 ? 1e9 : 0)',
   ),
   one(
     'more-than-asked',

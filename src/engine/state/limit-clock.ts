@@ -1,0 +1,58 @@
+import type { Environment } from '../../api/environment.ts';
+
+/** A smaller rise of the wall clock against the monotonic clock may be only rounding. It adds to the next rise. */
+const MIN_JUMP_MS = 2;
+/** The clock forgets older jumps. A limit that began before a forgotten jump can end early by that jump. */
+const MAX_JUMPS = 64;
+
+/**
+ * The clock of the topics' limits (Q9). Limits run on monotonic time, so that a correction of the wall clock cannot
+ * shorten them. But the store holds wall-clock times, and an evicted topic has only those. So this clock remembers the
+ * forward jumps of the wall clock, and leaves them out when it converts a stored time.
+ */
+export class LimitClock {
+  readonly #env: Pick<Environment, 'now' | 'monotonic'>;
+  /** The latest jumps, oldest first. `after` is the last wall-clock time that was read before the jump. */
+  readonly #jumps: { readonly after: number; readonly ms: number }[] = [];
+  #lastWallTime = Number.NEGATIVE_INFINITY;
+  /** The lowest lead of the wall clock over the monotonic clock since the last jump. */
+  #leadMs = Number.POSITIVE_INFINITY;
+
+  constructor(env: Pick<Environment, 'now' | 'monotonic'>) {
+    this.#env = env;
+  }
+
+  /** The monotonic time, in milliseconds. */
+  now(): number {
+    return this.#env.monotonic();
+  }
+
+  /** Returns `now`, for an event whose wall-clock time goes to the store. `pastTime` then notices any later jump. */
+  stamp(): number {
+    return this.#read().now;
+  }
+
+  /** Converts the stored time of a past event. A future time, from a clock that was ahead, counts as now. */
+  pastTime(storedAt: number): number {
+    const { wallTime, now } = this.#read();
+    const jumpedMs = this.#jumps.reduce((sum, { after, ms }) => (storedAt <= after ? sum + ms : sum), 0);
+    return now - Math.max(0, wallTime - storedAt - jumpedMs);
+  }
+
+  /** Returns the settings with `blockedUntil` on this clock. It is a time of day, so it does follow a jump. */
+  convert<S extends { readonly blockedUntil: number | null }>(settings: S): S {
+    if (settings.blockedUntil === null) return settings;
+    return { ...settings, blockedUntil: settings.blockedUntil - this.#env.now() + this.now() };
+  }
+
+  /** Reads both clocks, and records a jump since the last reading. */
+  #read(): { readonly wallTime: number; readonly now: number } {
+    const [wallTime, now] = [this.#env.now(), this.now()];
+    const riseMs = wallTime - now - this.#leadMs;
+    if (riseMs >= MIN_JUMP_MS && this.#jumps.push({ after: this.#lastWallTime, ms: riseMs }) > MAX_JUMPS)
+      this.#jumps.shift();
+    if (riseMs >= MIN_JUMP_MS || riseMs < 0) this.#leadMs = wallTime - now;
+    this.#lastWallTime = wallTime;
+    return { wallTime, now };
+  }
+}
