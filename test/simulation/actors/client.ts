@@ -13,7 +13,7 @@ export interface ActorWorld {
   readonly scenario: Scenario;
   /** True once faults have stopped. Each actor then finishes its current call and exits. */
   quiet: boolean;
-  /** The simulation time at which the last delayed task is due. */
+  /** The simulation time at which the last delay of a task, or the last block of a topic, ends. */
   lastDueAt: number;
   /** The tasks whose enqueue was acknowledged. */
   readonly enqueued: { readonly topic: string; readonly id: string }[];

@@ -88,15 +88,17 @@ export class Operator extends Client {
         return;
       }
       case 'limits': {
-        // Favours a prefix that has limits, because a topic's own limits override them for the rest of the run.
+        // Usually changes the prefix. Once a topic has its own limits, the run no longer tests the inherited ones.
         const prefix = this.world.scenario.prefixes.find(({ name }) => name === prefixOf(topic));
         await this.configure(prefix !== undefined && random.chance(0.8) ? prefix.name : topic, drawLimits(random));
         return;
       }
       case 'block': {
         // No call lifts the block, so a timer must wake the topic.
-        const blockedUntil = Math.ceil(this.world.servers.clock + random.exponential(random.pick([300, 3_000])));
-        await this.configure(this.#topicOrPrefix(topic), { blockedUntil });
+        const { world } = this;
+        const blockMs = random.exponential(random.pick([300, 3_000]));
+        world.lastDueAt = Math.max(world.lastDueAt, world.loop.now + blockMs);
+        await this.configure(this.#topicOrPrefix(topic), { blockedUntil: Math.ceil(world.servers.clock + blockMs) });
         return;
       }
       case 'why':
