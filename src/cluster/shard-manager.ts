@@ -358,8 +358,8 @@ export class ShardManager {
   }
 
   /**
-   * Whether this server must let another server rejoin first. This applies when network cuts have made all servers
-   * clear their addresses. Then `owners[0]` rejoins first, and the others wait for it.
+   * Whether this server must wait until `owners[0]` has rejoined the cluster. After a network partition, all servers
+   * may have left the cluster. They then rejoin behind that one server.
    */
   get #awaitsFirstJoin(): boolean {
     const [first] = this.owners;

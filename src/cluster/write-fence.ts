@@ -21,7 +21,7 @@ import { LRUCache } from 'lru-cache';
 import { QueueError } from '../core/errors.ts';
 import { KNOBS } from '../core/knobs.ts';
 
-/** The capacity of `#received`, which holds a floor for each calling peer and API key. */
+/** How many floors a server remembers. It needs one for each pair of a peer and an API key. */
 const RECEIVED_FLOORS = 10_000;
 const ALL_KEYS = '*';
 

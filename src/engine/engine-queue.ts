@@ -81,7 +81,7 @@ export class EngineQueue extends QueueBase implements Queue {
       failed: (task, isLost) =>
         warn(
           { topic: task.topic, id: placeIdOf(task), worker: task.worker, attempt: task.attempt },
-          isLost ? 'took back a task, because its lease ran out or was ended' : 'failed attempt, reported by a worker',
+          isLost ? 'a lease expired or was ended early' : 'failed attempt, reported by a worker',
         ),
       changed: (topic) => {
         if (this.#events.isIdle || topic.unsettled > 0) return;

@@ -18,7 +18,7 @@ test('the log names the tasks of expired leases and of nacks, without reasons or
   await server.pass(61_000);
   expect(lines).toEqual([
     [{ topic: 'a', id: ids[0], worker: 'w', attempt: 1 }, 'failed attempt, reported by a worker'],
-    [{ topic: 'a', id: ids[2], worker: 'w', attempt: 1 }, 'took back a task, because its lease ran out or was ended'],
+    [{ topic: 'a', id: ids[2], worker: 'w', attempt: 1 }, 'a lease expired or was ended early'],
   ]);
   expect(await queue.task('a', ids[2]!)).toMatchObject({ payload: 3 });
   expect(queue.status().failed).toBe(2);

@@ -279,9 +279,9 @@ function messageRow({ state }: Engine, topic: Topic, messageId: string, { onDupl
     row = state.get('message', key);
   }
   if (row?.settledAt !== null) return row;
-  // Skips reading the earlier task where possible, because crawlers send mostly duplicates. Even if that task has just
-  // expired, the dedup window still blocks its id. A debounced task that waits (see `HELD`) must be read: no timer ends
-  // it, so it may have expired long ago.
+  // Crawlers send mostly duplicates, so this avoids reading the earlier task. If that task has just expired, the dedup
+  // window blocks its id anyway. The read is needed if there is no window, or during a purge. It is also needed for a
+  // held task (see `HELD`), which has no timer and may have expired long ago.
   const mayHaveEnded = topic.settings.dedupWindowMs === 0 || topic.row?.purging === 1 || row.heldBy !== null;
   if (onDuplicate === 'keep' && !mayHaveEnded) return row;
   // The earlier task may be expired or purged, although its row has not ended yet. Ends it now. Otherwise the new task

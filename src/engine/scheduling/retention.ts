@@ -175,8 +175,8 @@ export class Retention {
     const isNeeded =
       log.completionCursor > log.trimmed || this.#hasSegmentsBetweenCursors(log) || this.#lacksSegmentOf(log, mark, id);
     if (!isNeeded) return marks;
-    // A topic with leases cannot be evicted, so it must not grow when memory is tight (Q10). The new mark then replaces
-    // the last one, which delays the deletion of its tasks. The first mark stays, so that deletion goes on.
+    // If memory is tight, a topic with leases gets no additional mark, because it cannot be evicted (Q10). Instead, the
+    // new mark replaces the last one, so some tasks are deleted later. The first mark is never replaced.
     const mustNotGrow = marks.length > 1 && log.topic.hasLeases && this.#isTightOnLeases();
     return mustNotGrow ? marks.with(-1, { ...mark, kept: last!.kept }) : marks.concat(mark);
   }

@@ -188,7 +188,7 @@ export class WriteBehind {
     }
   }
 
-  /** The latency factor: the duration of the fastest write divided by `PACE.nearMs`, and at least 1. */
+  /** How many times slower the database answers than a nearby one (`PACE.nearMs`). At least 1. */
   get #distance(): number {
     return Math.max(1, (this.#fastestMs ?? 0) / PACE.nearMs);
   }
