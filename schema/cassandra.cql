@@ -195,6 +195,7 @@ CREATE TABLE IF NOT EXISTS ebbmark.prefix_count (
   generation bigint,                   -- The generation of the prefix in which the count of completed tasks began.
   lanes bigint,                        -- For "*": the lanes of the active index that were ever used, as a bit set.
   timers_from bigint,                  -- For "*": no checkpoint.timer_at is earlier. Null: the shard never had a timer.
+  timers_from_topic text,              -- For "*": no timer at exactly timers_from has an earlier topic. Null: any may have.
   PRIMARY KEY ((prefix), shard)
 ) WITH comment = 'Leveled compaction: rows are overwritten and read by key. Grace of ten days: a cleared value must not come back before a repair.'
   AND compaction = {'class': 'LeveledCompactionStrategy'}

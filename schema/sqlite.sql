@@ -192,6 +192,7 @@ CREATE TABLE prefix_count (
   generation INTEGER NOT NULL,         -- The generation of the prefix in which the count of completed tasks began.
   lanes INTEGER NOT NULL,              -- For "*": the lanes of the active index that were ever used, as a bit set.
   timers_from INTEGER,                 -- For "*": no checkpoint.timer_at is earlier. Null: the shard never had a timer.
+  timers_from_topic TEXT,              -- For "*": no timer at exactly timers_from has an earlier topic. Null: any may have.
   PRIMARY KEY (prefix, shard)
 ) STRICT, WITHOUT ROWID;
 

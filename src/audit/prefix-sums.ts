@@ -5,6 +5,7 @@ import { bucketOf, shardOf } from '../core/message-keys.ts';
 import { prefixesOf } from '../engine/state/prefixes.ts';
 import { heapSize } from '../heap-size.ts';
 import { type AuditableStore, scanRows } from '../storage/auditable-store.ts';
+import { firstTimerOf, isBeforePosition, toPosition } from '../storage/indexes.ts';
 import type { CheckpointRow, PrefixCountRow } from '../storage/tables.ts';
 
 /** The heap bytes to allow for each prefix. A prefix's sums need only about an eighth of this. */
@@ -22,7 +23,7 @@ export interface WrongSums {
 
 export const emptySums = (prefix: string, shard: number): Draft => ({
   ...{ prefix, shard, version: 0, topics: 0, ready: 0, delayed: 0, leased: 0, dead: 0 },
-  ...{ done: 0, generation: 0, lanes: 0, timersFrom: null },
+  ...{ done: 0, generation: 0, lanes: 0, timersFrom: null, timersFromTopic: null },
 });
 
 /**
@@ -64,9 +65,10 @@ export async function* wrongSums(
  */
 function corrected(stored: PrefixCountRow, computed: PrefixCountRow): PrefixCountRow | null {
   const lanes = stored.lanes | computed.lanes;
-  const timersFrom = earlier(stored.timersFrom, computed.timersFrom);
+  const missesTimer = computed.timersFrom !== null && isBeforePosition(firstTimerOf(computed), stored);
+  const { timersFrom, timersFromTopic } = missesTimer ? computed : stored;
   const areSumsRight = SUMS.every((name) => stored[name] === computed[name]);
-  if (areSumsRight && lanes === stored.lanes && timersFrom === stored.timersFrom) return null;
+  if (areSumsRight && lanes === stored.lanes && !missesTimer) return null;
   return {
     ...computed,
     version: stored.version + 1,
@@ -74,6 +76,7 @@ function corrected(stored: PrefixCountRow, computed: PrefixCountRow): PrefixCoun
     generation: stored.generation,
     lanes,
     timersFrom,
+    timersFromTopic,
   };
 }
 
@@ -103,8 +106,6 @@ function addLog(row: Draft, log: CheckpointRow): void {
   row.leased += log.leased - log.purgedLeased;
   if (row.prefix !== '*') return;
   row.lanes |= 1 << log.lane!;
-  row.timersFrom = earlier(row.timersFrom, log.timerAt);
+  const { timerAt, topic } = log;
+  if (timerAt !== null && isBeforePosition({ timerAt, topic }, row)) Object.assign(row, toPosition({ timerAt, topic }));
 }
-
-const earlier = (a: number | null, b: number | null): number | null =>
-  a === null || b === null ? (a ?? b) : Math.min(a, b);

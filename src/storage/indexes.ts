@@ -8,7 +8,7 @@
  * entries, which only make the server load a topic in vain. A read never omits an entry, because that would hide tasks.
  */
 import { afterName, compareNames } from '../core/names.ts';
-import { type CheckpointRow, DELAYED_TIER } from './tables.ts';
+import { type CheckpointRow, DELAYED_TIER, type PrefixCountRow } from './tables.ts';
 
 /**
  * The lane for active logs without waiting tasks. A lane is a section of the active index. A log with waiting tasks is
@@ -63,6 +63,24 @@ export const hasSameEntries = (a: Indexed, b: Indexed): boolean =>
 
 export const compareTimers = (a: TimerEntry, b: TimerEntry): number =>
   a.timerAt - b.timerAt || compareNames(a.topic, b.topic);
+
+/** The columns of a shard's root prefix that store where the next owner begins to read the timer index. */
+export type TimerPosition = Pick<PrefixCountRow, 'timersFrom' | 'timersFromTopic'>;
+
+export const toPosition = ({ timerAt, topic }: TimerEntry): TimerPosition => ({
+  timersFrom: timerAt,
+  timersFromTopic: topic || null,
+});
+
+/** The first timer that a reader finds from a stored position. Its time is Infinity if the shard never had a timer. */
+export const firstTimerOf = ({ timersFrom, timersFromTopic }: TimerPosition): TimerEntry => ({
+  timerAt: timersFrom ?? Number.POSITIVE_INFINITY,
+  topic: timersFromTopic ?? '',
+});
+
+/** Whether a reader that begins at a stored position would miss a timer. */
+export const isBeforePosition = (timer: TimerEntry, position: TimerPosition): boolean =>
+  compareTimers(timer, firstTimerOf(position)) < 0;
 
 /** Makes a page from the result of a sorted read with this limit. */
 export const activePage = (entries: readonly ActiveEntry[], limit: number): ActivePage => ({

@@ -197,6 +197,7 @@ const DEFINITIONS = {
       generation: ['integer', 'The generation of the prefix in which the count of completed tasks began.'],
       lanes: ['integer', 'For "*": the lanes of the active index that were ever used, as a bit set.'],
       timersFrom: ['integer?', 'For "*": no checkpoint.timer_at is earlier. Null: the shard never had a timer.'],
+      timersFromTopic: ['text?', 'For "*": no timer at exactly timers_from has an earlier topic. Null: any may have.'],
     },
   },
   prefixWalk: {

@@ -6,6 +6,7 @@ import { namesOf } from '../engine/support/parking.ts';
 import { ackAll } from '../support/queue.ts';
 import { inCluster, ROOMY, type Story } from './story.ts';
 import { DAY_MS } from './world/deployment.ts';
+import { setKnobs } from './world/knobs.ts';
 
 const HOUR_MS = 3_600_000;
 const CLUSTER = { servers: 1, shards: 2, timeScale: 1, ...ROOMY };
@@ -79,3 +80,21 @@ test('programs that stop right after they have caught up get their tasks, and ke
     const positions = data.rowsOf(wideTableOf('prefixCount')).flatMap(({ timersFrom }) => (timersFrom as number) ?? []);
     expect(servers.clock - Math.min(...positions)).toBeLessThan(2 * DAY_MS);
   }));
+
+test('short programs get through many timers with the same time', () => {
+  setKnobs({ indexPageTopics: 4, timerPageRows: 4, lookaheadTopics: 1, lookaheadRows: 20 });
+  return inCluster({ ...CLUSTER, topicBytes: 100_000 }, async (cluster) => {
+    const { loop, servers, cassandra } = cluster;
+    const runAt = Math.ceil(servers.clock) + HOUR_MS;
+    await servers.direct((queue) =>
+      queue.enqueueMany(namesOf('t/', 300).map((topic) => ({ topic, payload: 1, runAt }))),
+    );
+    cassandra.faults.delay = () => 100;
+    await restartAfter(2 * HOUR_MS, cluster);
+    for (let life = 0; life < 10; life++) {
+      await loop.sleep(5_000);
+      await restartAfter(0, cluster);
+    }
+    expect((await servers.direct((queue) => queue.topic('*'))).counts).toMatchObject({ ready: 300, delayed: 0 });
+  });
+});

@@ -314,6 +314,7 @@ function fullRows(): { readonly [T in Table]: Rows[T] } {
       dead: 6,
       lanes: 32,
       timersFrom: 8,
+      timersFromTopic: topic,
     },
     prefixWalk: { slot: 3, shard: 7, version: 2, revision: 1, nextTopic: topic },
     round: { shard: 0, slot: 999, version: 2, selection: '5:crawl/', nextTopic: topic, startedAt: 3, storedAt: 4 },

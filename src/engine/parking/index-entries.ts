@@ -11,7 +11,7 @@
  */
 import { ORDERED_TIER, TIERS } from '../../core/bounds.ts';
 import { KNOBS } from '../../core/knobs.ts';
-import { OTHER_LANE } from '../../storage/indexes.ts';
+import { isBeforePosition, OTHER_LANE, toPosition } from '../../storage/indexes.ts';
 import { type CheckpointRow, DELAYED_TIER, isActive } from '../../storage/tables.ts';
 import { nextTick } from '../scheduling/scheduler.ts';
 import type { Verdict } from '../state/residents.ts';
@@ -202,7 +202,8 @@ export class IndexEntries {
     if (timerAt === stored || (timerAt > stored && !isExact && log.isActive)) return;
     state.edit(log).timerAt = timerAt === NEVER ? null : timerAt;
     const { root } = log.topic.prefix;
-    if (timerAt < (root.timersFrom ?? NEVER)) state.editRoot(root).timersFrom = now;
+    if (timerAt !== NEVER && isBeforePosition({ timerAt, topic: log.topic.name }, root))
+      Object.assign(state.editRoot(root), toPosition({ timerAt: now, topic: '' }));
   }
 
   /**

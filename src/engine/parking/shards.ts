@@ -66,10 +66,11 @@ export class Shards {
     await Promise.all(shards.map((shard) => loader.loadRoot(shard)));
     const roots = shards.flatMap((shard) => state.prefixes.rootOf(shard) ?? []);
     const entered = roots.map(({ key }) => key.shard);
-    for (const { key, timersFrom } of roots) {
+    for (const root of roots) {
+      const { key } = root;
       this.served.add(key.shard);
       this.#entering.set(key.shard, entered);
-      timerReader.enter(key.shard, timersFrom);
+      timerReader.enter(key.shard, root);
     }
     const { topics } = state.prefixes.sums;
     if (state.residents.hasRoomFor(topics)) {

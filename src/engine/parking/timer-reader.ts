@@ -14,7 +14,7 @@
  * topics of other tenants.
  */
 import { KNOBS } from '../../core/knobs.ts';
-import { compareTimers, type TimerEntry } from '../../storage/indexes.ts';
+import { compareTimers, firstTimerOf, type TimerEntry, type TimerPosition, toPosition } from '../../storage/indexes.ts';
 import { type SystemTimer, TimerQueue } from '../scheduling/timer-queue.ts';
 import type { Topic } from '../state/topic.ts';
 import type { ParkingContext } from './parking-context.ts';
@@ -76,12 +76,13 @@ function timerOf({ logs }: Topic): number {
   return first;
 }
 
-/** The reader has loaded the topic of every timer that is earlier than this time. */
-function loadedUpTo({ position, skippedAt, loading }: ShardTimers): number {
-  let first = Math.min(position.timerAt, skippedAt);
-  for (const { timerAt } of loading.values()) first = Math.min(first, timerAt);
-  return first;
-}
+const earlier = (a: TimerEntry, b: TimerEntry): TimerEntry => (compareTimers(a, b) <= 0 ? a : b);
+
+/** The reader has loaded the topic of every timer before this one. */
+const firstUnloaded = ({ position, skippedAt, loading }: ShardTimers): TimerEntry =>
+  loading.values().reduce(earlier, earlier(position, { timerAt: skippedAt, topic: '' }));
+
+const loadedUpTo = (timers: ShardTimers): number => firstUnloaded(timers).timerAt;
 
 const hasSkipped = ({ skippedAt, loading }: ShardTimers): boolean => skippedAt !== NEVER || loading.size > 0;
 
@@ -101,11 +102,11 @@ export class TimerReader {
     this.#steps = new TimerQueue(engine.env, onDue);
   }
 
-  /** Begins to serve a shard. The caller must run the first `step`. @param from the shard's `timersFrom` */
-  enter(shard: number, from: number | null): void {
+  /** Begins to serve a shard. The caller must run the first `step`. */
+  enter(shard: number, stored: TimerPosition): void {
     const enteredAt = this.#engine.env.now();
-    const isFarBehind = from !== null && from + KNOBS.timerPositionMs < enteredAt;
-    const position = { timerAt: from ?? enteredAt, topic: '' };
+    const position = stored.timersFrom === null ? { timerAt: enteredAt, topic: '' } : firstTimerOf(stored);
+    const isFarBehind = position.timerAt + KNOBS.timerPositionMs < enteredAt;
     const timers = {
       enteredAt,
       position,
@@ -283,7 +284,8 @@ export class TimerReader {
   }
 
   /**
-   * Stores `timersFrom`, the time from which the next owner reads the timer index after a crash.
+   * Stores `timersFrom`, the time from which the next owner reads the timer index after a crash. It stores a topic too,
+   * because millions of timers can have the same time.
    *
    * `timersFrom` must not pass a fired timer that is still in the index, or the next owner would miss that timer. To
    * let `timersFrom` advance, `indexEntries` replaces such timers once they are `KNOBS.timerRenewalMs` old.
@@ -297,18 +299,18 @@ export class TimerReader {
     if (waitMs > 0) return this.#steps.set(shard, env.now() + Math.ceil(waitMs));
     timers.storedAt = env.monotonic();
     timers.storePauseMs = Math.min(2 * timers.storePauseMs, KNOBS.timerPositionMs);
-    let from = loadedUpTo(timers);
+    let from = firstUnloaded(timers);
     const old: Topic[] = [];
     for (const topic of timers.fired) {
       const timerAt = timerOf(topic);
-      from = Math.min(from, timerAt);
+      from = earlier(from, { timerAt, topic: topic.name });
       if (timerAt + KNOBS.timerRenewalMs <= env.now()) old.push(topic);
     }
     timers.hasProgress = timers.fired.size > 0;
-    if (timers.hasProgress && !hasSkipped(timers)) this.#steps.set(shard, from + KNOBS.timerRenewalMs);
-    if (from > root.timersFrom) {
+    if (timers.hasProgress && !hasSkipped(timers)) this.#steps.set(shard, from.timerAt + KNOBS.timerRenewalMs);
+    if (compareTimers(from, firstTimerOf(root)) > 0) {
       await this.#engine.execute(() => {
-        state.editRoot(root).timersFrom = from;
+        Object.assign(state.editRoot(root), toPosition(from));
       });
     }
     while (old.length > 0) {

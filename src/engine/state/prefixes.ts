@@ -90,6 +90,7 @@ export class Prefix {
   readonly dead: number = 0;
   readonly lanes: number = 0;
   readonly timersFrom: number | null = null;
+  readonly timersFromTopic: string | null = null;
   #version = 0;
   #done = 0;
   /** The value of `generation` when `#done` was counted. After a purge raises `generation`, `done` restarts at 0. */
@@ -122,6 +123,7 @@ export class Prefix {
       generation: this.#doneGeneration,
       lanes: this.lanes,
       timersFrom: this.timersFrom,
+      timersFromTopic: this.timersFromTopic,
     };
   }
 

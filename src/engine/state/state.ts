@@ -8,6 +8,7 @@
 import assert from 'node:assert';
 import { QueueError } from '../../core/errors.ts';
 import { KNOBS } from '../../core/knobs.ts';
+import type { TimerPosition } from '../../storage/indexes.ts';
 import type { Change, TrimmedRange } from '../../storage/store.ts';
 import type { CheckpointRow, KeyOf, PrefixCountRow, Rows, Task } from '../../storage/tables.ts';
 import type { CachedTable } from './cache-entry.ts';
@@ -278,8 +279,8 @@ export class State {
     return topic.prefix;
   }
 
-  /** Makes `lanes` and `timersFrom` of a shard's root prefix writable until the decision ends. */
-  editRoot(root: Prefix): { lanes: number; timersFrom: number | null } {
+  /** Makes the lanes and the timer position of a shard's root prefix writable until the decision ends. */
+  editRoot(root: Prefix): { lanes: number } & TimerPosition {
     if (!root.isInDecision) this.#snapshot(root);
     return root;
   }

@@ -1,5 +1,7 @@
 /** Checks that the tables of a store agree with each other. It shares no code with the engine or with `ebbmark audit`. */
+
 import { TIERS } from '../../../src/core/bounds.ts';
+import { isBeforePosition } from '../../../src/storage/indexes.ts';
 import type { MemoryStore } from '../../../src/storage/memory.ts';
 import type { Store } from '../../../src/storage/store.ts';
 import type { CheckpointRow, DelayedRow, MessageRow, TaskRow } from '../../../src/storage/tables.ts';
@@ -48,7 +50,7 @@ async function auditIndexes(store: MemoryStore): Promise<readonly string[]> {
     if (lane !== null && !shardsOf('*').some(({ lanes }) => lanes & (1 << lane))) tell(`no shard knows lane ${lane}`);
     const needsTimer = leased > 0 || (delayed > 0 && (log.wakeAt ?? 0) < 2 ** 47) || trimMarks !== null;
     if (needsTimer && timerAt === null) tell('it has no timer');
-    if (timerAt !== null && !shardsOf('*').some(({ timersFrom }) => timersFrom !== null && timersFrom <= timerAt))
+    if (timerAt !== null && shardsOf('*').every((root) => isBeforePosition({ timerAt, topic: log.topic }, root)))
       tell('its timer lies behind the reader');
   }
   for (const prefix of new Set(sums.map((row) => row.prefix))) {

@@ -560,8 +560,8 @@ export const KEYSPACE_MUTANTS: readonly Mutant[] = [
   onKeyspace(
     'position-not-stored',
     'the timer reader never stores its position, so the timer index grows for ever',
-    'if (from > root.timersFrom) {',
-    'if (from < 0) {',
+    'if (compareTimers(from, firstTimerOf(root)) > 0) {',
+    'if (from.timerAt < 0) {',
     BY_SHORT_LIVES,
   ),
   onKeyspace(

@@ -67,8 +67,8 @@ export const PARKING_MUTANTS: readonly Mutant[] = [
   one(
     'timer-behind-reader',
     'the stored position stays ahead of a new timer after the clock was set back',
-    'timerAt < (root.timersFrom ?? NEVER)',
-    'timerAt !== NEVER && root.timersFrom === null',
+    'isBeforePosition({ timerAt, topic: log.topic.name }, root)',
+    'root.timersFrom === null',
     { profile: 'clocks' },
   ),
   one(
