@@ -39,22 +39,25 @@ export const isIndexWrite = (write: Write): write is IndexWrite =>
   (INDEX_KINDS as readonly string[]).includes(write.kind);
 
 /**
- * Returns a row's key and its changed columns. Two kinds of rows also get their unchanged columns:
+ * Whether a write includes a column even if it has not changed. That holds for the key, and for all columns of:
  * - Expiring rows, because a TTL applies only to the columns in the write.
  * - Settings (`prefix`, `topic`). A lost write could otherwise leave the row incomplete, and no server would start.
- * @param before null: the row is new
  */
+export const isAlwaysWritten = (table: Table, column: string): boolean =>
+  expires(table) ||
+  table === 'prefix' ||
+  table === 'topic' ||
+  (TABLES[table].key as readonly string[]).includes(column);
+
+/** Returns a row's changed columns, and those that are always written. @param before null: the row is new */
 export function difference(table: Table, before: Row | null, after: Row): Cells {
   const cells: Record<string, Value> = {};
-  const isWhole = expires(table) || table === 'prefix' || table === 'topic';
-  const { key } = TABLES[table];
   const [old, now] = [before as unknown as Cells | null, after as unknown as Cells];
   for (const column of Object.keys(columnsOf(table))) {
     const value = now[column]!;
     const known = old === null ? null : old[column]!;
-    // Skips an unchanged column, unless it is a key column or `isWhole` is set. Always skips an unchanged null, because
-    // writing a null creates a tombstone.
-    if (value === known && (value === null || (!isWhole && !(key as readonly string[]).includes(column)))) continue;
+    // Always skips an unchanged null, because writing a null creates a tombstone.
+    if (value === known && (value === null || !isAlwaysWritten(table, column))) continue;
     cells[column] = value !== null && isContent(table, column) ? contentText(value as string) : value;
   }
   return cells;

@@ -4,8 +4,8 @@ import { KNOBS } from '../../core/knobs.ts';
 import type { Change, TrimmedRange } from '../store.ts';
 import type { CheckpointRow, Content, Table, Task } from '../tables.ts';
 import { entryWrites, rewrites } from './index-tables.ts';
-import { CONTENTS, type ContentColumn, type Row } from './partition-layout.ts';
-import { type Deletion, difference, type IndexWrite, keyOf, type Write } from './record.ts';
+import { CONTENTS, type ContentColumn, isContent, type Row } from './partition-layout.ts';
+import { type Deletion, difference, type IndexWrite, isAlwaysWritten, keyOf, type Write } from './record.ts';
 import type { Cells } from './wide-column.ts';
 
 const ROW_BYTES = 300;
@@ -119,13 +119,28 @@ function cellsOf(entry: Entry, before: Row | null, after: Row): Cells {
   return difference(entry.table, before, { ...after, ...named });
 }
 
-/** The approximate size of a change. */
+/** The approximate memory of a change. */
 export function bytesOf(before: Row | null, after: Row | null): number {
   let bytes = ROW_BYTES;
   const [old, cells] = [before, after] as unknown as readonly (Cells | null)[];
   for (const column in cells) {
     const length = (cells[column] as Content | null)?.length ?? 0;
     if (length > SHORT_VALUE && cells[column] !== old?.[column]) bytes += heapBytesOf(cells[column] as Content);
+  }
+  return bytes;
+}
+
+/**
+ * The approximate size of a change in a journal record. Besides the changed columns, a record repeats the row's key.
+ * It is JSON, so a control character takes six bytes.
+ */
+export function recordBytesOf(table: Table, before: Row | null, after: Row | null): number {
+  const [old, cells] = [before, after ?? before] as unknown as readonly (Cells | null)[];
+  let bytes = ROW_BYTES;
+  for (const column in cells) {
+    const value = cells[column] as Content | null;
+    if ((value?.length ?? 0) <= SHORT_VALUE || (value === old?.[column] && !isAlwaysWritten(table, column))) continue;
+    bytes += isContent(table, column) ? heapBytesOf(value) : Buffer.byteLength(JSON.stringify(value));
   }
   return bytes;
 }

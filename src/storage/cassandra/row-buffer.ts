@@ -26,6 +26,7 @@ import {
   isWithin,
   type Partition,
   type PendingCommit,
+  recordBytesOf,
   type Trim,
   unwrittenOf,
 } from './row-buffer-entries.ts';
@@ -141,7 +142,7 @@ export class RowBuffer {
     let bytes = 0;
     const steps = changes.map(({ table, before, after }) => {
       const entry = this.#entry(table, (after ?? before)!, before);
-      bytes += bytesOf(entry.latest, after);
+      bytes += recordBytesOf(table, entry.latest, after);
       entry.latest = after;
       entry.key = after ?? keyOf(table, entry.key);
       entry.lastCommit = index;
