@@ -315,7 +315,7 @@ export class Engine {
           assertRoom(this.store, state.changedRows);
           this.writeAhead.guard(decide, state.changedRows);
           if (commits.isRemote) writtenBytes = decisionBytes(state);
-          if (writtenBytes > Math.min(maxBytes, MAX_WRITTEN_BYTES))
+          if (writtenBytes > this.#writeLimit(maxBytes))
             throw new DecisionTooLargeError(`a decision would write ${writtenBytes} bytes`);
           if (endTurn === null) this.#writeThrottle.guard();
           return decided;
@@ -364,6 +364,16 @@ export class Engine {
       releaseContent ??= this.writeAhead.end(decide);
       releaseContent?.();
     }
+  }
+
+  /**
+   * The most bytes that a decision may write to a remote store. Commits are stored in order, so a large one delays all
+   * tenants (Q10). While a tenant is active, a decision with its own `maxBytes` must therefore stay small. Its caller
+   * can split it.
+   */
+  #writeLimit(maxBytes: number): number {
+    const mustStaySmall = maxBytes < MAX_DECISION_BYTES && this.env.isTenantActive?.();
+    return Math.min(maxBytes, mustStaySmall ? KNOBS.recordBytes : MAX_WRITTEN_BYTES);
   }
 
   /**

@@ -1,16 +1,19 @@
 /** No call can make a commit larger than a journal record, which would fail the calls of all other tenants (Q10). */
-import { expect, onTestFinished, test } from 'vitest';
+import { expect, onTestFinished, test, vi } from 'vitest';
 import { systemEnvironment } from '../../src/api/environment.ts';
 import { silentLogger } from '../../src/api/logger.ts';
+import { KNOBS } from '../../src/core/knobs.ts';
 import { EngineQueue } from '../../src/engine/engine-queue.ts';
+import { Journal } from '../../src/storage/cassandra/journal.ts';
 import { memoryKeyspace } from './memory-keyspace.ts';
 
 /** JSON escapes each quote, and the record escapes it again. */
 const QUOTES = '"'.repeat(4_000);
 
-async function start(): Promise<EngineQueue> {
+async function start(isTenantActive = false): Promise<EngineQueue> {
   const { store } = await memoryKeyspace();
-  const queue = await EngineQueue.start(store, { ...systemEnvironment(), soon: setImmediate }, silentLogger);
+  const env = { ...systemEnvironment(), soon: setImmediate, isTenantActive: () => isTenantActive };
+  const queue = await EngineQueue.start(store, env, silentLogger);
   onTestFinished(() => queue.stop());
   return queue;
 }
@@ -67,6 +70,29 @@ test('settlements that write long message ids again succeed', async () => {
   const nack = (await leaseAll(queue, 500)).map((lease) => ({ ...lease, error, dead: true }));
   await queue.settle({ nack });
   expect((await queue.topic('t')).counts.dead).toBe(500);
+});
+
+/** Runs calls, and returns the size of the largest journal record that they have caused. */
+async function largestRecordOf(calls: () => Promise<unknown>): Promise<number> {
+  using append = vi.spyOn(Journal.prototype, 'append');
+  await calls();
+  return Math.max(...append.mock.calls.map(([record]) => record?.length ?? 0));
+}
+
+test('commits whose keys are long do not share a record', async () => {
+  const queue = await start();
+  await enqueueWithEscapes(queue, 600);
+  const leases = await leaseAll(queue, 600);
+  const calls = Object.values(Object.groupBy(leases, (_, index) => index % 6));
+  const bytes = await largestRecordOf(() => Promise.all(calls.map((ack) => queue.settle({ ack: ack! }))));
+  expect(bytes).toBeLessThan(2 * KNOBS.recordBytes);
+});
+
+test('beside a tenant, a large settlement writes small records', async () => {
+  const queue = await start(true);
+  await enqueueWithEscapes(queue, 200);
+  const release = (await leaseAll(queue, 200)).map((lease) => ({ ...lease, priority: 1 }));
+  expect(await largestRecordOf(() => queue.settle({ release }))).toBeLessThan(2 * KNOBS.recordBytes);
 });
 
 test('the steps of long work count texts with their size in a commit', async () => {
