@@ -216,9 +216,12 @@ export class Feed {
     [this.emptySteps, this.#unpromisingSteps] = [0, 0];
   }
 
-  /** Like `invalidate`, for all shards. */
+  /** Like `invalidate`, for all shards, after a change of settings. That may have freed any number of topics. */
   invalidateAll(prefix: string): void {
-    for (const shard of this.#rounds.keys()) this.invalidate(shard, prefix);
+    for (const [shard, round] of this.#rounds) {
+      this.invalidate(shard, prefix);
+      round.followsFew = false;
+    }
   }
 
   leave(shard: number): void {
@@ -277,9 +280,15 @@ export class Feed {
     const begin = this.#beginOf(round.scope);
     const selected = entries.filter(({ topic }) => topic.startsWith(begin));
     const isLater = (at: number): boolean => at > round.startedAt + KNOBS.listedLaterMs && at <= env.now();
+    // Notes the unparked topics before the load below, which may unpark more.
+    const unparked = new Set(
+      selected.map(({ topic }) => topic).filter((name) => state.topics.get(name)?.isParked === false),
+    );
+    // Ignores new topics that are unparked. They get turns without a feed, and a stream of them would stall the scan.
+    const unserved = selected.filter(({ topic, listedAt }) => !(unparked.has(topic) && isLater(listedAt)));
     // If another scan will follow (`missed`), this scan leaves new index entries to it (`KNOBS.listedLaterMs`).
     // Workers could idle for minutes until then. So if the feed has no topic queued, it unparks up to `room` of them.
-    const { earlier = [], later = [] } = Object.groupBy(selected, ({ listedAt }) =>
+    const { earlier = [], later = [] } = Object.groupBy(unserved, ({ listedAt }) =>
       round.missed !== null && isLater(listedAt) ? 'later' : 'earlier',
     );
     for (const { topic } of later) noteMissed(round, topic);
@@ -300,7 +309,7 @@ export class Feed {
         else this.#addToLine(topic, round);
       }
       round.examined += earlier.length;
-      round.parked += found.filter(({ isParked }) => isParked).length;
+      round.parked += found.filter(({ name }) => !unparked.has(name)).length;
       seen.found += found.length;
       seen.skipped += later.length;
       seen.sampled += admitted.size;
