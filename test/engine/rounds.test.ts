@@ -3,6 +3,7 @@ import { expect, test, vi } from 'vitest';
 import type { Queue } from '../../src/api/queue.ts';
 import { pause } from '../../src/core/runtime.ts';
 import { Loader } from '../../src/engine/loading/loader.ts';
+import { TopicScan } from '../../src/engine/queries/topic-scan.ts';
 import { LeaseWaiters } from '../../src/engine/scheduling/lease-waiters.ts';
 import { setKnobs } from '../simulation/world/knobs.ts';
 import { ackAll } from '../support/queue.ts';
@@ -363,4 +364,50 @@ test('resuming a prefix reloads no blocked topic of another prefix', async () =>
   await queue.resume('mail/*');
   expect(await work(queue, 2)).toEqual(['mail/a']);
   expect(queue.status().loads - loads).toBeLessThanOrEqual(1);
+});
+
+test('a round passes a steady backlog of resident topics with rising names', async () => {
+  setKnobs({ indexPageTopics: 10 });
+  const server = await started();
+  await fill(server.queue, namesOf('crawl/', 2_000));
+  const queue = await restart(server, { topicBytes: 1_000_000 });
+  const billing = namesOf('billing/', 5_000);
+  await fill(queue, billing.splice(0, 100));
+  const served: string[] = [];
+  for (let second = 0; second < 100; second++) {
+    const topics = await work(queue, 1, { max: 10 });
+    served.push(...topics);
+    await fill(queue, billing.splice(0, topics.filter((name) => name.startsWith('billing/')).length));
+    await server.pass(1_000);
+  }
+  expect(served.filter((name) => name.startsWith('crawl/')).length).toBeGreaterThan(100);
+});
+
+test('a small tenant gets its turns soon after a large prefix was resumed', async () => {
+  setKnobs({ fewTopics: 300, indexPageTopics: 10 });
+  const server = await started();
+  await fill(server.queue, namesOf('crawl/', 1_000), 8);
+  const queue = await restart(server, { topicBytes: 1_000_000 });
+  await queue.pause('crawl/*');
+  await work(queue, 5);
+  await queue.resume('crawl/*');
+  await work(queue, 100, { max: 10 });
+  await fill(queue, ['mail/a'], 3);
+  expect((await work(queue, 30, { max: 10 })).filter((name) => name === 'mail/a')).toHaveLength(3);
+});
+
+test('a change of settings pauses while it looks for the waiting calls to wake', async () => {
+  let isTurnLong = false;
+  const yieldToEventLoop = () => (isTurnLong ? Promise.resolve() : null);
+  const server = await started(NO_ROOM);
+  await fill(server.queue, ['a/1']);
+  await server.queue.pause('a/*');
+  const queue = await restart(server, { ...NO_ROOM, yieldToEventLoop });
+  const leasing = queue.lease({ topics: ['a/1'], waitMs: 10_000 });
+  await server.settle();
+  isTurnLong = true;
+  using pause = vi.spyOn(TopicScan.prototype, 'pause');
+  await queue.resume('a/*');
+  expect(pause).toHaveBeenCalledWith('a/');
+  expect(await leasing).toHaveLength(1);
 });

@@ -144,6 +144,8 @@ export async function reschedulePrefix(engine: Engine, name: string): Promise<vo
   const { state, feeder, topicScan, walkPrefixes } = engine;
   if (state.prefixes.revisionOf(name) > 0) walkPrefixes([name]);
   cleanLater(engine, name);
-  feeder.onSettingsChanged(name);
-  await topicScan.reschedule(name);
+  await Promise.all([
+    topicScan.whileRescheduling(name, () => feeder.onSettingsChanged(name)),
+    topicScan.reschedule(name),
+  ]);
 }

@@ -319,14 +319,22 @@ export class Feeder {
     }
   }
 
-  /** Restarts the search below a prefix such as `crawl/*`, because its new settings may have made topics leasable. */
-  onSettingsChanged(prefix: string): void {
-    const { shards, scheduler } = this.#engine;
+  /**
+   * Restarts the search below a prefix such as `crawl/*`, because its new settings may have made topics leasable. It
+   * works in steps, because callers decide how many feeds and waiting calls there are (Q10).
+   */
+  async onSettingsChanged(prefix: string): Promise<void> {
+    const { shards, scheduler, topicScan } = this.#engine;
     const begin = prefix.slice(0, -1);
     const overlaps = (other: string): boolean => other.startsWith(begin) || begin.startsWith(other);
-    for (const feed of this.#feeds.all()) if (overlaps(feed.prefix)) feed.invalidateAll(prefix);
+    await topicScan.visitAll(begin, [...this.#feeds.all()], (feed) => {
+      if (overlaps(feed.prefix)) feed.invalidateAll(prefix);
+    });
     if (shards.areAllLoaded) return;
-    scheduler.waiters.wakeAll(({ names, prefixes }) => prefixes.some(overlaps) || (names ?? []).some(overlaps));
+    await topicScan.visitAll(begin, [...scheduler.waiters], (waiter) => {
+      const { names, prefixes } = waiter.request;
+      if (prefixes.some(overlaps) || names?.some((name) => name.startsWith(begin))) scheduler.waiters.wake(waiter);
+    });
   }
 
   leave(shard: number): void {

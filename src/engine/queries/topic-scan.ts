@@ -23,11 +23,13 @@ const TOPICS_PER_BUSY_MS = 250;
 /** How long a read may examine rows without a pause. */
 export const ROWS_SLICE_MS = 2;
 
+type ScanEnvironment = Pick<Environment, 'monotonic' | 'checkQueryTime' | 'yieldToEventLoop'>;
+
 export class TopicScan {
   readonly #state: State;
   readonly #scheduler: Scheduler;
   readonly #steps: StepScheduler;
-  readonly #env: Pick<Environment, 'monotonic' | 'checkQueryTime'>;
+  readonly #env: ScanEnvironment;
   /** When the oldest ready task became ready, as of the last scan. Null: no task was ready. */
   #readySince: number | null = null;
   /** Admits one long query at a time to the step scheduler's queue (see `pause`). */
@@ -35,12 +37,7 @@ export class TopicScan {
   /** The running calls of `whileRescheduling`. Each covers the topics whose names start with `begin`. */
   readonly #reschedules = new Set<{ readonly begin: string }>();
 
-  constructor(
-    state: State,
-    scheduler: Scheduler,
-    steps: StepScheduler,
-    env: Pick<Environment, 'monotonic' | 'checkQueryTime'>,
-  ) {
+  constructor(state: State, scheduler: Scheduler, steps: StepScheduler, env: ScanEnvironment) {
     this.#steps = steps;
     this.#state = state;
     this.#scheduler = scheduler;
@@ -137,6 +134,22 @@ export class TopicScan {
       if (visit(row) === true) return index;
     }
     return -1;
+  }
+
+  /**
+   * Visits all items. Unlike `examine`, it never fails, and pauses only once the event loop has been blocked for long.
+   * @param name see `pause`
+   */
+  async visitAll<T>(name: string, items: readonly T[], visit: (item: T) => void): Promise<void> {
+    const { monotonic, yieldToEventLoop } = this.#env;
+    let until = Number.NEGATIVE_INFINITY;
+    for (const item of items) {
+      if (monotonic() >= until && yieldToEventLoop?.()) {
+        await this.pause(name);
+        until = monotonic() + ROWS_SLICE_MS;
+      }
+      visit(item);
+    }
   }
 
   /** Caches the value for `readySince`, as found by a scan of all topics. */

@@ -174,16 +174,19 @@ export class LeaseWaiters {
     this.#markExhausted(groups, tiers);
   }
 
-  wakeAll(isAffected: (request: CheckedLease) => boolean = () => true): void {
-    for (const waiter of this) if (isAffected(waiter.request)) this.#wake(waiter, this.#woken.get(waiter) ?? null);
+  /** Wakes a waiter, if it is still registered. */
+  wake(waiter: Waiter): void {
+    if (this.#all.has(waiter)) this.#wake(waiter, this.#woken.get(waiter) ?? null);
+  }
+
+  wakeAll(): void {
+    for (const waiter of this) this.wake(waiter);
   }
 
   /** Wakes all waiters that select a topic. Unlike `offer`, it does not need a resident topic. */
   wakeFor(topic: string, isAffected?: (request: CheckedLease) => boolean): void {
     const groups = this.#unexhaustedGroupsOf(topic, ALL_WOKEN);
-    for (const group of groups)
-      for (const waiter of group)
-        if (isAffected?.(waiter.request) ?? true) this.#wake(waiter, this.#woken.get(waiter) ?? null);
+    for (const group of groups) for (const waiter of group) if (isAffected?.(waiter.request) ?? true) this.wake(waiter);
     if (isAffected === undefined) this.#markExhausted(groups, ALL_WOKEN);
   }
 
@@ -193,7 +196,7 @@ export class LeaseWaiters {
     for (const waiter of this.of(topic)) {
       if (!isAffected(waiter.request)) continue;
       if (hasWoken) return true;
-      this.#wake(waiter, this.#woken.get(waiter) ?? null);
+      this.wake(waiter);
       hasWoken = true;
     }
     return false;

@@ -33,7 +33,7 @@ test('the scanner recovers a lost wake-up of an evicted topic that no longer sto
   const [task] = await queue.lease();
   await queue.settle({ nack: [{ leaseId: task!.leaseId, dead: true }] });
   expect(await queue.lease()).toEqual([]);
-  const wake = vi.spyOn(Feeder.prototype, 'onSettingsChanged').mockImplementation(() => {});
+  const wake = vi.spyOn(Feeder.prototype, 'onSettingsChanged').mockResolvedValue();
   await queue.configure('t/*', { stopAtDead: false });
   wake.mockRestore();
   await server.pass(20_000);
@@ -86,7 +86,7 @@ test.each([
   await queue.configure('t/*', { ...inherited, paused: true });
   await server.pass(1_000);
   expect(await queue.lease()).toEqual([]);
-  const wake = vi.spyOn(Feeder.prototype, 'onSettingsChanged').mockImplementation(() => {});
+  const wake = vi.spyOn(Feeder.prototype, 'onSettingsChanged').mockResolvedValue();
   await queue.resume('t/*');
   wake.mockRestore();
   await server.pass(20_000);

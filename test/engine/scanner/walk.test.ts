@@ -123,7 +123,7 @@ test('the scanner recovers a lost wake-up of an evicted topic with a limit and a
   await queue.configure('t/*', { paused: true, minIntervalMs: 1_000 });
   await queue.enqueue('t/0', { payload: 1, ttlMs: 86_400_000 });
   expect(await queue.lease({ topics: ['t/*'] })).toEqual([]);
-  const wake = vi.spyOn(Feeder.prototype, 'onSettingsChanged').mockImplementation(() => {});
+  const wake = vi.spyOn(Feeder.prototype, 'onSettingsChanged').mockResolvedValue();
   await queue.resume('t/*');
   wake.mockRestore();
   expect(await queue.lease({ topics: ['t/*'] })).toEqual([]);
