@@ -48,7 +48,7 @@ export interface Environment {
 
 /** The budget of the completion scanner. */
 export interface ScannerOptions {
-  /** How many checkpoints, index entries and tasks the scanner reads in a second. Default: 500. */
+  /** How many checkpoints, index entries and tasks the scanner reads in a second. Default: 400. */
   readonly rowsPerSecond?: number;
   /** The pause between the end of a pass and the start of the next, in milliseconds. Default: one minute. */
   readonly intervalMs?: number;

@@ -198,8 +198,8 @@ function assertBounds(): void {
 }
 assertBounds();
 
-/** The completion scanner's options. A default pass over a million active topics takes 100 min (Cassandra: 12 h). */
+/** The completion scanner's options. A default pass over a million active topics takes 2 h (Cassandra: 15 h). */
 export const SCANNER = {
-  rowsPerSecond: { min: 1, default: 500, max: 1_000_000 },
+  rowsPerSecond: { min: 1, default: 400, max: 1_000_000 },
   intervalMs: { min: 100, default: 60_000, max: 7 * 86_400_000 },
 } as const;
