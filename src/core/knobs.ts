@@ -72,6 +72,8 @@ export const KNOBS = {
    * scan finds them. Otherwise new topics with ascending names could prolong one scan for ever.
    */
   listedLaterMs: 10_000,
+  /** The most index pages that one step of a feed reads, while it skips all their topics. */
+  skippedPages: 32,
   /** At least this many empty feeds fit into the feeder's cache. A feed searches one prefix for parked topics. */
   selections: 2_000,
   /** The feeds may together hold this many names of topics, or more if the heap is large (`feed-cache.ts`). */

@@ -3,6 +3,7 @@ import { expect, test, vi } from 'vitest';
 import type { Queue } from '../../src/api/queue.ts';
 import { pause } from '../../src/core/runtime.ts';
 import { Loader } from '../../src/engine/loading/loader.ts';
+import { Feed } from '../../src/engine/parking/prefix-feed.ts';
 import { TopicScan } from '../../src/engine/queries/topic-scan.ts';
 import { LeaseWaiters } from '../../src/engine/scheduling/lease-waiters.ts';
 import { setKnobs } from '../simulation/world/knobs.ts';
@@ -75,7 +76,7 @@ test('a round ends although topics with rising names arrive faster than they are
 });
 
 test('a worker gets tasks while an old round skips the topics that came after its start', async () => {
-  setKnobs({ indexPageTopics: 10 });
+  setKnobs({ indexPageTopics: 10, skippedPages: 1 });
   const server = await started(NO_ROOM);
   await fill(server.queue, ['a']);
   await work(server.queue, 1);
@@ -410,4 +411,41 @@ test('a change of settings pauses while it looks for the waiting calls to wake',
   await queue.resume('a/*');
   expect(pause).toHaveBeenCalledWith('a/');
   expect(await leasing).toHaveLength(1);
+});
+
+test('a round ends although a publisher adds several pages of rising names for each of its steps (Q8)', async () => {
+  setKnobs({ indexPageTopics: 4, admittedTopics: 0 });
+  const { server, queue } = await started(NO_ROOM);
+  await fill(queue, ['a'], 2);
+  await fill(queue, namesOf('b/', 10));
+  await work(queue, 1);
+  await server.pass(MINUTE);
+  const names = namesOf('z/', 2_000);
+  const publish = () => fill(queue, names.splice(0, 20));
+  await publish();
+  const { step } = Feed.prototype;
+  using _ = vi.spyOn(Feed.prototype, 'step').mockImplementation(async function (this: Feed, topics) {
+    await publish();
+    await step.call(this, topics);
+  });
+  expect(await work(queue, 30, { waitMs: 10_000 })).toContain('a');
+  expect(names.length).toBeGreaterThan(1_000);
+});
+
+test('changes of an unrelated prefix do not keep a few leasable topics parked', async () => {
+  const busy = namesOf('crawl/', 3_000).filter((_, index) => index % 50 === 0);
+  const queue = await besideBlockedTopics(async (queue) => {
+    for (const name of busy) await queue.configure(name, { blockedUntil: 1 });
+    await fill(queue, busy, 30);
+  });
+  const workBesideChanges = async (calls: number) => {
+    for (let call = 0; call < calls; call++) {
+      await queue.configure('mail/*', { weight: 1 + (call % 2) });
+      await work(queue, 1, { waitMs: 10_000 });
+    }
+  };
+  await workBesideChanges(10 * busy.length);
+  const { loads } = queue.status();
+  await workBesideChanges(busy.length);
+  expect(queue.status().loads).toBe(loads);
 });

@@ -223,7 +223,7 @@ export class Feeder {
    * Decides whether to unpark a leasable topic at once, before a feed reaches it. The topic must be unlikely to
    * overtake many parked topics, so one of its feeds must meet one of these conditions:
    * - Lease calls have found too few ready topics (`Feed.room`).
-   * - The last index read has found nothing, or the last round only few parked topics (`Feed.hasFewIn`).
+   * - The last index read has found nothing, or the last round only few parked topics (`Feed.isOneOfFew`).
    * - All parked topics of the shard have been found.
    *
    * A topic that has left a feed's queue with unused turns rejoins that queue, and that feed is ignored.
@@ -231,7 +231,7 @@ export class Feeder {
   admits(topic: Topic): boolean {
     const feeds = this.#feedsMissing(topic).filter((feed) => !feed.rejoin(topic));
     const admitting = feeds.find(
-      (feed) => feed.room > 0 || feed.emptySteps > 0 || feed.hasFewIn(topic.shard) || feed.isCompleteIn(topic.shard),
+      (feed) => feed.room > 0 || feed.emptySteps > 0 || feed.isOneOfFew(topic) || feed.isCompleteIn(topic.shard),
     );
     if (admitting !== undefined) admitting.room--;
     else for (const feed of feeds) feed.invalidate(topic.shard, topic.name);

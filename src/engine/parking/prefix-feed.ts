@@ -12,7 +12,7 @@ import { shardOf } from '../../core/message-keys.ts';
 import { afterName, afterPrefix, commonPrefixOf } from '../../core/names.ts';
 import { tierBits } from '../../core/priority.ts';
 import { isPrefetchOnly } from '../../core/quota.ts';
-import { lanesIn } from '../../storage/indexes.ts';
+import { type ActiveEntry, type ActivePage, lanesIn } from '../../storage/indexes.ts';
 import { TopicsLoadingError, type TopicsUnavailableError } from '../loading/unavailable-topics.ts';
 import { allowsPrefetch, type Selection } from '../scheduling/ready-topics.ts';
 import { CacheMiss } from '../state/cache-miss.ts';
@@ -48,6 +48,10 @@ interface Round {
   parked: number;
   /** Whether the previous round has found few parked topics. */
   followsFew: boolean;
+  /** The prefix that covers all changes of settings during the round. Null: there was none. */
+  reconfigured: string | null;
+  /** The most index pages that the next step may read. See `Feed.#readEntries`. */
+  pagesPerStep: number;
   isComplete: boolean;
 }
 
@@ -139,12 +143,15 @@ export class Feed {
   }
 
   /**
-   * Whether the last round and the running one have found few parked topics in a shard. The feeder then unparks them.
-   * Otherwise each of their turns would need another round, which reloads all the blocked topics between them.
+   * Whether a topic is one of few parked topics, judging by the last round and the running one. The feeder then unparks
+   * it. Otherwise each of its turns would need another round, which reloads all blocked topics.
    */
-  hasFewIn(shard: number): boolean {
+  isOneOfFew({ name, shard }: Topic): boolean {
     const round = this.#rounds.get(shard);
-    return round?.followsFew === true && this.#hasFoundFew(round);
+    if (round?.followsFew !== true) return false;
+    // New settings may have freed any number of topics below their prefix.
+    const isReconfigured = round.reconfigured !== null && name.startsWith(round.reconfigured.slice(0, -1));
+    return !isReconfigured && this.#hasFoundFew(round);
   }
 
   #hasFoundFew({ examined, parked }: Round): boolean {
@@ -216,11 +223,11 @@ export class Feed {
     [this.emptySteps, this.#unpromisingSteps] = [0, 0];
   }
 
-  /** Like `invalidate`, for all shards, after a change of settings. That may have freed any number of topics. */
+  /** Like `invalidate`, for all shards, after the settings of a prefix have changed. */
   invalidateAll(prefix: string): void {
     for (const [shard, round] of this.#rounds) {
       this.invalidate(shard, prefix);
-      round.followsFew = false;
+      round.reconfigured = commonPrefixOf(round.reconfigured ?? prefix, prefix);
     }
   }
 
@@ -273,24 +280,17 @@ export class Feed {
   /** Reads one index page, queues its leasable topics, and adds its counts to `seen`. */
   async #readPage(shard: number, limit: number, seen: StepResult): Promise<void> {
     const engine = this.#engine;
-    const { state, store, env, scheduler, commits } = engine;
+    const { state, scheduler, commits } = engine;
     const round = this.#rounds.get(shard) ?? (await this.#resume(shard));
-    const lanes = lanesIn(this.#lanes & (state.prefixes.rootOf(shard)?.lanes ?? 0));
-    const { entries, next } = await store.readActive(shard, lanes, round.from, limit);
-    const begin = this.#beginOf(round.scope);
-    const selected = entries.filter(({ topic }) => topic.startsWith(begin));
-    const isLater = (at: number): boolean => at > round.startedAt + KNOBS.listedLaterMs && at <= env.now();
+    const { entries, next } = await this.#readEntries(shard, round, limit);
     // Notes the unparked topics before the load below, which may unpark more.
-    const unparked = new Set(
-      selected.map(({ topic }) => topic).filter((name) => state.topics.get(name)?.isParked === false),
+    const unparked = new Set(entries.map(({ topic }) => topic).filter((name) => this.#isUnparked(name)));
+    const { earlier = [], skipped = [] } = Object.groupBy(entries, (entry) =>
+      this.#skips(round, entry) ? 'skipped' : 'earlier',
     );
-    // Ignores new topics that are unparked. They get turns without a feed, and a stream of them would stall the scan.
-    const unserved = selected.filter(({ topic, listedAt }) => !(unparked.has(topic) && isLater(listedAt)));
-    // If another scan will follow (`missed`), this scan leaves new index entries to it (`KNOBS.listedLaterMs`).
-    // Workers could idle for minutes until then. So if the feed has no topic queued, it unparks up to `room` of them.
-    const { earlier = [], later = [] } = Object.groupBy(unserved, ({ listedAt }) =>
-      round.missed !== null && isLater(listedAt) ? 'later' : 'earlier',
-    );
+    // The next round will find the skipped topics that are parked. Workers could idle for minutes until then. So if the
+    // feed has no topic queued, it unparks up to `room` of them.
+    const later = skipped.filter(({ topic }) => !unparked.has(topic));
     for (const { topic } of later) noteMissed(round, topic);
     const mayBeLeasable = (name: string) =>
       state.prefixes.pausedPrefixOf(name) === null && !scheduler.isBackingOff(name);
@@ -328,6 +328,40 @@ export class Feed {
     await deleteSurplus(engine, earlier, this.#lanes);
     // Eviction runs only after commits. So this waits for one, to make room before the next page is loaded.
     if (state.residents.isOverBudget && this.line.size === 0) await commits.join();
+  }
+
+  /**
+   * Reads the next index entries in the scope of a round. Through a run of entries that the round skips, it reads
+   * several pages at a time. Otherwise a publisher could add such entries faster than the round passes them.
+   */
+  async #readEntries(shard: number, round: Round, limit: number): Promise<ActivePage> {
+    const { state, store } = this.#engine;
+    const lanes = lanesIn(this.#lanes & (state.prefixes.rootOf(shard)?.lanes ?? 0));
+    const entries: ActiveEntry[] = [];
+    for (let [from, pages] = [round.from, 1]; ; pages++) {
+      const page = await store.readActive(shard, lanes, from, limit);
+      const begin = this.#beginOf(round.scope);
+      entries.push(...page.entries.filter(({ topic }) => topic.startsWith(begin)));
+      const skipsAll = page.entries.length > 0 && page.entries.every((entry) => this.#skips(round, entry));
+      if (!skipsAll || !page.next?.startsWith(begin) || pages >= round.pagesPerStep) {
+        round.pagesPerStep = skipsAll ? Math.min(2 * round.pagesPerStep, KNOBS.skippedPages) : 1;
+        return { entries, next: page.next };
+      }
+      from = page.next;
+    }
+  }
+
+  /**
+   * Whether a round skips an index entry. It skips a new entry (`KNOBS.listedLaterMs`) if another round will follow, or
+   * if the topic gets its turns without the feed.
+   */
+  #skips(round: Round, { topic, listedAt }: ActiveEntry): boolean {
+    const isNew = listedAt > round.startedAt + KNOBS.listedLaterMs && listedAt <= this.#engine.env.now();
+    return isNew && (round.missed !== null || this.#isUnparked(topic));
+  }
+
+  #isUnparked(topic: string): boolean {
+    return this.#engine.state.topics.get(topic)?.isParked === false;
   }
 
   #addNewcomers(): void {
@@ -390,7 +424,18 @@ export class Feed {
 
   #newRound(scope: string): Round {
     const [from, startedAt] = [this.#beginOf(scope), this.#engine.env.now()];
-    return { from, startedAt, scope, missed: null, examined: 0, parked: 0, followsFew: false, isComplete: false };
+    return {
+      from,
+      startedAt,
+      scope,
+      missed: null,
+      examined: 0,
+      parked: 0,
+      followsFew: false,
+      reconfigured: null,
+      pagesPerStep: 1,
+      isComplete: false,
+    };
   }
 
   /** The text with which all names begin that are both in the feed and in a scope. */

@@ -436,8 +436,8 @@ export const MUTANTS: readonly Mutant[] = [
   one(
     'limit-in-the-future',
     'limits stay shut after a clock that was ahead has been corrected',
-    'Math.min(0, Math.max(...times',
-    'Math.min(1e15, Math.max(...times',
+    'Math.max(0, wallTime - storedAt - jumpedMs)',
+    '(wallTime - storedAt - jumpedMs)',
     { seeds: 300 },
   ),
   // ── caught by tests ───────────────────────────────────────────────────────────────────────────────────────────

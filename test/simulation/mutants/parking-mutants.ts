@@ -61,7 +61,7 @@ export const PARKING_MUTANTS: readonly Mutant[] = [
   one(
     'fired-timer-passed',
     'the stored position of the timer reader passes a timer that was not replaced',
-    'from = Math.min(from, timerAt);',
+    'from = earlier(from, { timerAt, topic: topic.name });',
     '',
   ),
   one(
@@ -94,7 +94,7 @@ export const PARKING_MUTANTS: readonly Mutant[] = [
   one(
     'round-without-end',
     'rising names keep a round from ending',
-    'at > round.startedAt + KNOBS.listedLaterMs',
+    'listedAt > round.startedAt + KNOBS.listedLaterMs',
     'false',
     {
       test: 'test/engine/rounds.test.ts',

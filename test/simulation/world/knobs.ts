@@ -133,6 +133,7 @@ const SMALL: Readonly<Record<keyof Knobs, readonly number[]>> = {
   busyTopicCommits: [2, 1_000_000],
   fewTopics: [0, 4],
   listedLaterMs: [100, 1_000],
+  skippedPages: [1, 3],
   quickPages: [0, 1],
   journaledContentBytes: [500, 20_000],
   giveUpMs: [0, 500],
