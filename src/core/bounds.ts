@@ -53,6 +53,8 @@ export const LEASE_TASKS = 1_000;
  * rewrites them all. Each can hold `PROGRESS_BYTES` of progress.
  */
 export const ORDERED_LEASE_TASKS = 100;
+/** For the same reason, a lease call stops once the attempt histories of those tasks reach this size as JSON. */
+export const ORDERED_HISTORY_BYTES = 512 * 1024;
 export const SETTLE_ITEMS = 1_000;
 export const LEASE_TOPICS = 1_000;
 /**

@@ -95,6 +95,18 @@ test('beside a tenant, a large settlement writes small records', async () => {
   expect(await largestRecordOf(() => queue.settle({ release }))).toBeLessThan(2 * KNOBS.recordBytes);
 });
 
+test('the release of an ordered batch with long histories writes a small record', async () => {
+  const queue = await start();
+  await queue.enqueue('t', many(100, { payload: 1 }));
+  const error = { name: 'Error', stack: QUOTES, causes: many(4, { name: QUOTES, message: QUOTES }) };
+  for (let attempt = 0; attempt < 2; attempt++)
+    await queue.settle({ nack: (await leaseAll(queue, 100)).map((lease) => ({ ...lease, error, delayMs: 0 })) });
+  await queue.configure('t', { ordered: true });
+  const [first] = await queue.lease({ max: 100, maxPerTopic: 100 });
+  const release = [{ leaseId: first!.leaseId }];
+  expect(await largestRecordOf(() => queue.settle({ release }))).toBeLessThan(KNOBS.recordBytes);
+});
+
 test('the steps of long work count texts with their size in a commit', async () => {
   const queue = await start();
   await enqueueWithEscapes(queue, 200);

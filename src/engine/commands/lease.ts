@@ -9,7 +9,7 @@
 
 import type { CheckedLease } from '../../api/validate.ts';
 import { lapsesOf } from '../../core/attempt-history.ts';
-import { ANSWER_BYTES, ORDERED_LEASE_TASKS, TIERS } from '../../core/bounds.ts';
+import { ANSWER_BYTES, ORDERED_HISTORY_BYTES, ORDERED_LEASE_TASKS, TIERS } from '../../core/bounds.ts';
 import { QueueError } from '../../core/errors.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { formatLeaseToken } from '../../core/lease-token.ts';
@@ -24,7 +24,7 @@ import { damageError, type State } from '../state/state.ts';
 import { largeBytesAt, rowsWithinBytes, withinBytes } from '../state/steps.ts';
 import type { Grant } from '../state/task-content.ts';
 import { taskIdOf } from '../state/task-id.ts';
-import { inlineBytes, isRetry, leasedBytes, maxRunMsOf, stepBytes, successor } from '../state/task-row.ts';
+import { inlineBytes, isRetry, jsonBytes, leasedBytes, maxRunMsOf, stepBytes, successor } from '../state/task-row.ts';
 import { type Log, type Topic, taskIn } from '../state/topic.ts';
 import { cancelPurged, expire, heldBytes } from '../state/transitions.ts';
 
@@ -36,6 +36,8 @@ interface Share {
   /** How many more tasks the call may take from the topic. */
   allowed: number;
   count: number;
+  /** The size of the attempt histories of the taken tasks, if the topic is ordered. */
+  historyBytes: number;
   /** Whether the call has declined the topic's next task, because it is too large or must not be prefetched. */
   isDeclined: boolean;
 }
@@ -327,7 +329,14 @@ function shareOf(engine: Engine, call: Call, topic: Topic): Share {
     call.hasMetBlocked = true;
     engine.state.undo.afterDecision(() => engine.scheduler.offer(topic));
   }
-  const share = { topic, logs: logsInOrder(topic, call.request.tiers), allowed, count: 0, isDeclined: false };
+  const share = {
+    topic,
+    logs: logsInOrder(topic, call.request.tiers),
+    allowed,
+    count: 0,
+    historyBytes: 0,
+    isDeclined: false,
+  };
   call.shares.set(topic, share);
   return share;
 }
@@ -362,9 +371,11 @@ function take(engine: Engine, call: Call, share: Share, logs: readonly Log[], li
         share.count++;
         share.allowed--;
         left--;
+        if (!topic.settings.ordered || row.history === null) continue;
+        share.historyBytes += jsonBytes(row.history);
         // In an ordered topic, takes no more tasks after one whose earlier lease ran out. The worker may suspect that
         // task of a crash, and release it unstarted (`client/suspects.ts`). Later tasks would then overtake it.
-        if (topic.settings.ordered && lapsesOf(row.history) > 0) [share.allowed, left] = [0, 0];
+        if (lapsesOf(row.history) > 0 || share.historyBytes > ORDERED_HISTORY_BYTES) [share.allowed, left] = [0, 0];
       }
     }
   }
