@@ -44,8 +44,8 @@ export class StepScheduler {
   }
 
   /**
-   * Whether steps are smaller than usual, so that the calls of an active tenant wait less. On a remote store they keep
-   * their full size, because each step costs a round trip.
+   * Whether steps are much smaller than usual, so that the calls of an active tenant wait less. On a remote store only
+   * steps with large rows shrink (see `bytes`), because each step costs a round trip.
    */
   get areShort(): boolean {
     return !this.#isRemote && (this.#env.isTenantActive?.() ?? false);
@@ -58,7 +58,8 @@ export class StepScheduler {
 
   /** The limit for the size of a step's large rows. A single row may exceed it. */
   get bytes(): number {
-    return this.areShort ? KNOBS.stepBytes / 16 : KNOBS.stepBytes;
+    if (!this.#env.isTenantActive?.()) return KNOBS.stepBytes;
+    return KNOBS.stepBytes / (this.#isRemote ? 4 : 16);
   }
 
   /**
