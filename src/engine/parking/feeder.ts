@@ -331,7 +331,7 @@ export class Feeder {
       if (overlaps(feed.prefix)) feed.invalidateAll(prefix);
     });
     if (shards.areAllLoaded) return;
-    await topicScan.visitAll(begin, [...scheduler.waiters], (waiter) => {
+    await topicScan.visitAll(begin, scheduler.waiters.current(), (waiter) => {
       const { names, prefixes } = waiter.request;
       if (prefixes.some(overlaps) || names?.some((name) => name.startsWith(begin))) scheduler.waiters.wake(waiter);
     });

@@ -67,10 +67,10 @@ export class Shards {
     const roots = shards.flatMap((shard) => state.prefixes.rootOf(shard) ?? []);
     const entered = roots.map(({ key }) => key.shard);
     for (const root of roots) {
-      const { key } = root;
-      this.served.add(key.shard);
-      this.#entering.set(key.shard, entered);
-      timerReader.enter(key.shard, root);
+      const { shard } = root.key;
+      this.served.add(shard);
+      this.#entering.set(shard, entered);
+      timerReader.enter(shard, root);
     }
     const { topics } = state.prefixes.sums;
     if (state.residents.hasRoomFor(topics)) {

@@ -140,7 +140,7 @@ export class TopicScan {
    * Visits all items. Unlike `examine`, it never fails, and pauses only once the event loop has been blocked for long.
    * @param name see `pause`
    */
-  async visitAll<T>(name: string, items: readonly T[], visit: (item: T) => void): Promise<void> {
+  async visitAll<T>(name: string, items: Iterable<T>, visit: (item: T) => void): Promise<void> {
     const { monotonic, yieldToEventLoop } = this.#env;
     let until = Number.NEGATIVE_INFINITY;
     for (const item of items) {

@@ -107,6 +107,11 @@ export class LeaseWaiters {
     return this.#all.keys();
   }
 
+  /** Yields the waiters, and ends even if new ones keep arriving. Unlike a copy, it keeps no ended waiter alive. */
+  current(): Iterable<Waiter> {
+    return this.#all.keys().take(this.size);
+  }
+
   add(waiter: Waiter): void {
     this.#all.set(waiter, ++this.#arrivals);
     this.#askedTiers.clear();
