@@ -17,7 +17,7 @@ describe.each(['p/t', 'p/*'])('a call waits for %s', (selector) => {
     const call = queue.lease(request);
     await server.pass(1_000);
     await queue.enqueue('other', { payload: 2 });
-    const wake = vi.spyOn(LeaseWaiters.prototype, 'wakeAll').mockReturnValue();
+    const wake = vi.spyOn(LeaseWaiters.prototype, 'wake').mockReturnValue();
     await queue.resume('p/*');
     wake.mockRestore();
     for (let second = 0; second < 20; second++) await server.pass(1_000);
