@@ -95,16 +95,31 @@ test('beside a tenant, a large settlement writes small records', async () => {
   expect(await largestRecordOf(() => queue.settle({ release }))).toBeLessThan(2 * KNOBS.recordBytes);
 });
 
-test('the release of an ordered batch with long histories writes a small record', async () => {
-  const queue = await start();
-  await queue.enqueue('t', many(100, { payload: 1 }));
-  const error = { name: 'Error', stack: QUOTES, causes: many(4, { name: QUOTES, message: QUOTES }) };
-  for (let attempt = 0; attempt < 2; attempt++)
-    await queue.settle({ nack: (await leaseAll(queue, 100)).map((lease) => ({ ...lease, error, delayMs: 0 })) });
-  await queue.configure('t', { ordered: true });
-  const [first] = await queue.lease({ max: 100, maxPerTopic: 100 });
-  const release = [{ leaseId: first!.leaseId }];
-  expect(await largestRecordOf(() => queue.settle({ release }))).toBeLessThan(KNOBS.recordBytes);
+test.each(['before', 'after'])(
+  'a release writes a small record, if a topic with long histories is ordered %s the lease',
+  async (when) => {
+    const queue = await start();
+    await queue.enqueue('t', many(100, { payload: 1 }));
+    const error = { name: 'Error', stack: QUOTES, causes: many(4, { name: QUOTES, message: QUOTES }) };
+    for (let attempt = 0; attempt < 2; attempt++)
+      await queue.settle({ nack: (await leaseAll(queue, 100)).map((lease) => ({ ...lease, error, delayMs: 0 })) });
+    await queue.configure('t', { ordered: when === 'before' });
+    const [first] = await queue.lease({ max: 100, maxPerTopic: 100 });
+    await queue.configure('t', { ordered: true });
+    const release = [{ leaseId: first!.leaseId }];
+    expect(await largestRecordOf(() => queue.settle({ release }))).toBeLessThan(KNOBS.recordBytes);
+  },
+);
+
+test('beside a tenant, the small reports after large ones share commits', async () => {
+  const queue = await start(true);
+  await enqueueWithEscapes(queue, 100);
+  const nack = (await leaseAll(queue, 100)).map((lease) => ({ ...lease, dead: true }));
+  await queue.enqueue('t', many(900, { payload: 1 }));
+  const release = await leaseAll(queue, 900);
+  using append = vi.spyOn(Journal.prototype, 'append');
+  await queue.settle({ nack, release });
+  expect(append.mock.calls.length).toBeLessThan(30);
 });
 
 test('the steps of long work count texts with their size in a commit', async () => {

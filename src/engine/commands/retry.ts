@@ -6,7 +6,7 @@
 
 import { type Ending, lapsesOf, parseHistory, UNREPORTED, withAttempt } from '../../core/attempt-history.ts';
 import { backoffMs } from '../../core/backoff.ts';
-import { ORDERED_LEASE_TASKS, TIERS } from '../../core/bounds.ts';
+import { ORDERED_HISTORY_BYTES, ORDERED_LEASE_TASKS, TIERS } from '../../core/bounds.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { fnv1a } from '../../core/message-keys.ts';
 import type { TaskRow } from '../../storage/tables.ts';
@@ -14,7 +14,7 @@ import type { Engine } from '../engine.ts';
 import type { Lease } from '../scheduling/lease-index.ts';
 import { byOrder } from '../state/ordered-topics.ts';
 import type { State } from '../state/state.ts';
-import { changed, endsAtTimeOut, maxRunMsOf } from '../state/task-row.ts';
+import { changed, endsAtTimeOut, jsonBytes, maxRunMsOf } from '../state/task-row.ts';
 import type { Topic } from '../state/topic.ts';
 import { cancelPurged, deadLetter, move, tierIn } from '../state/transitions.ts';
 
@@ -155,8 +155,12 @@ export function releaseFollowers(engine: Engine, topic: Topic, first: TaskRow, b
   const keys = leasesInOrder(engine, topic).filter(
     (other) => other.leasedAt === first.leasedAt && (byOrder(other, first) || other.id - first.id) > 0,
   );
-  for (const row of state.all('task', keys)) {
-    if (row.status !== 'leased' || row.leaseId !== first.leaseId) continue;
+  const followers = state.all('task', keys).filter((row) => row.status === 'leased' && row.leaseId === first.leaseId);
+  // One decision cannot rewrite far more history than a lease of an ordered topic may take (Q10). So such tasks stay
+  // leased. They were leased before the topic became ordered.
+  const historyBytes = followers.reduce((sum, { history }) => sum + jsonBytes(history ?? ''), 0);
+  if (historyBytes > 2 * ORDERED_HISTORY_BYTES) return;
+  for (const row of followers) {
     const patch = { ...released(row, FOLLOWER_REASON, now), leaseId: byWorker ? row.leaseId : null };
     if (row.era < topic.era) cancelPurged(state, row, now);
     else requeueInPlace(state, row, patch, null, now);

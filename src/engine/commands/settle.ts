@@ -124,8 +124,9 @@ async function settleInSteps(engine: Engine, items: readonly Item[], results: Re
   let [pending, maxItems]: [readonly Item[], number] = [items, items.length];
   if (engine.steps.areShort && rewritesMuch(engine, items)) await engine.steps.turn(items[0]!.token.place.topic);
   do {
-    const step = await withShrinking(maxItems, (count, maxBytes) => {
-      maxItems = count;
+    const step = await withShrinking(Math.min(maxItems, pending.length), (count, maxBytes) => {
+      // Lets the next step grow again. Otherwise one large report would cause a commit for each later one.
+      maxItems = 2 * count;
       const options = { maxBytes, isLongWork: pending.length < items.length };
       return engine.execute(() => settleStep(engine, pending, count), undefined, options);
     });
