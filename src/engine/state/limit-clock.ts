@@ -47,11 +47,12 @@ export class LimitClock {
 
   /** Reads both clocks, and records a jump since the last reading. */
   #read(): { readonly wallTime: number; readonly now: number } {
-    const [wallTime, now] = [this.#env.now(), this.now()];
+    // Reads the monotonic clock twice, so that a pause of the process between two reads does not look like a jump.
+    const [before, wallTime, now] = [this.now(), this.#env.now(), this.now()];
     const riseMs = wallTime - now - this.#leadMs;
     if (riseMs >= MIN_JUMP_MS && this.#jumps.push({ after: this.#lastWallTime, ms: riseMs }) > MAX_JUMPS)
       this.#jumps.shift();
-    if (riseMs >= MIN_JUMP_MS || riseMs < 0) this.#leadMs = wallTime - now;
+    this.#leadMs = riseMs >= MIN_JUMP_MS ? wallTime - now : Math.min(this.#leadMs, wallTime - before);
     this.#lastWallTime = wallTime;
     return { wallTime, now };
   }
