@@ -74,8 +74,9 @@ export class Watch {
   }
 
   /**
-   * The peer's highest tier with ready tasks, if it is known without an RPC. It is known if the tier recently had
-   * enough tasks to fill a lease call, and no higher tier has got a task since. Null: the caller must ask the peer.
+   * The peer's highest tier with ready tasks. Null: it is unknown, so the caller must ask the peer.
+   *
+   * A tier is known while it has recently filled a lease call, and the peer has reported no task in a higher tier.
    */
   get backlogTier(): number | null {
     const tier = this.#backlogTier;

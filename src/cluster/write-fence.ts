@@ -29,7 +29,7 @@ const ALL_KEYS = '*';
  * The fencing data that each RPC carries:
  * - `key` is the id of the call's API key, or empty if it has none.
  * - `epoch` is the caller's epoch when it sent the call.
- * - `floors` lists the caller's floors by API key.
+ * - `floors` gives, for each API key, the lowest epoch whose writes the peer may still accept.
  */
 export type Stamp = readonly [caller: string, key: string, epoch: number, floors: readonly Floor[]];
 type Floor = readonly [key: string, epoch: number];

@@ -53,7 +53,7 @@ async function visit(queue: ServerQueue, tenant: number): Promise<void> {
 const countFields = (queues: readonly ServerQueue[]) =>
   countReachable(queues, (object) => [...BOUNDED, ...SIMULATOR].some((kind) => object instanceof kind));
 
-/** The fields that have grown in each round, by at least half of the visitors. */
+/** The fields that leak: in each round, they have gained at least one value for every two visiting tenants. */
 const growingFields = (rounds: readonly ReadonlyMap<string, number>[]) =>
   [...rounds.at(-1)!.keys()]
     .map((field) => ({ field, counts: rounds.map((counts) => counts.get(field) ?? 0) }))

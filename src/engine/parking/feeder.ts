@@ -140,8 +140,8 @@ export class Feeder {
     const feeds = shards.areAllLoaded ? [] : this.#feedsOfTiers(selection);
     if (feeds.length === 0) return named.length === 0 ? ready : [...ready, ...named].sort(byLastLease).slice(0, count);
     const inLine = this.#frontOfLines(feeds, selection, count);
-    // Calls that only prefetch get a counter of their own. A worker may alternate between them and normal calls. With a
-    // shared counter, its normal calls would then always get the same order of parked and ready topics.
+    // A counter of calls decides whether parked or ready topics come first. Prefetching calls are counted apart.
+    // Otherwise a worker that prefetches with every second call would get the same order in all its other calls.
     const kind = isPrefetchOnly(selection) ? 'ahead' : '';
     const name = [kind, ...feeds.map((feed) => feed.name), ...(selection.names ?? [])].join('\n');
     // A new counter starts at random. Otherwise a worker whose list changes with each call would always get the same

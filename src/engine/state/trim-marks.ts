@@ -19,7 +19,7 @@ export interface TrimMark {
    * cursor's segment, and had a task settled during the window. Merged ranges include other segments too.
    */
   readonly kept: readonly SegmentRange[];
-  /** The segments between the cursors that a due mark has yet to delete. It is not stored. */
+  /** After the retention has passed: the segments between the cursors that are yet to be deleted. Not stored. */
   readonly left?: readonly number[];
   /** The id at which deletion resumes, if the first segment of `left` is partly deleted. It is not stored. */
   readonly partlyTo?: number;

@@ -5,10 +5,13 @@
  * One record is in flight at a time. If Cassandra refuses it, its commits fail, and so do all later ones, which may
  * build on them. The row buffer then rolls back to its durable state.
  *
- * A record must also carry data that the tables lack: large content whose write has failed, and unwritten rows of the
- * record that it overwrites. If that makes it too large, the batcher waits up to `TABLES_MS` for the table writes. If
- * refused rows still fill the record, no later commit can succeed, so the server abandons its journal. A failover then
- * recovers all shards except those with refused rows.
+ * Besides its commits, a record holds data that is not in the tables yet:
+ * - large content whose own write has failed;
+ * - the rows of the old record that it overwrites, because the journal reuses its 64 records in turn.
+ *
+ * If the record gets too large, the batcher waits up to `TABLES_MS` for that data to reach the tables. If the tables
+ * keep refusing the old rows, no commit can succeed. The server then abandons its journal, which starts a failover. All
+ * shards recover, except those of the refused rows.
  */
 import { backoffMs } from '../../core/backoff.ts';
 import { KNOBS } from '../../core/knobs.ts';

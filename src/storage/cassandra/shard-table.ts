@@ -350,8 +350,8 @@ export class ShardTable {
     });
     const wasApplied = async (): Promise<boolean> => {
       const found = await this.#read(true);
-      // Checks all rows, because one match does not prove that this batch was applied. A peer's `#fenceHandOvers` may
-      // have written the same `owner` and `since` to some of these shards.
+      // The batch was applied only if every shard has the new values. A peer may have written the same values to some
+      // of the shards (see `#fenceHandOvers`).
       return shards.every(
         (one) => found[one.shard]!.owner === owner && found[one.shard]!.since === (sinceOf?.(one) ?? since),
       );

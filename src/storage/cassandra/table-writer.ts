@@ -162,8 +162,8 @@ export class TableWriter {
   }
 
   /**
-   * Deletes all rows between two deleted rows, and renews the placeholders of those two. The table must have one
-   * clustering column, which is a name.
+   * Deletes all rows between `first` and `last`, which are already deleted. It rewrites the `placeholder` row that
+   * stands in for each of those two. The table's only clustering column must be a name.
    */
   deleteBetween(table: Table, first: object, last: object, time: number): Promise<void> {
     const nameOf = (row: object) => (row as Cells)[layoutOf(table).order[0]!] as string;

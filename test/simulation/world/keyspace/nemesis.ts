@@ -68,7 +68,7 @@ export class Nemesis {
         if (servers.wanted < MAX_SERVERS) servers.add();
         return;
       case 'join and leave': {
-        // The shards return to their former owners, which must have forgotten all rows of them.
+        // Moves shards to a new server and back. This tests that their first owners keep no stale rows in memory.
         if (servers.wanted >= MAX_SERVERS) return;
         servers.add();
         await loop.sleep(ms);
