@@ -72,7 +72,7 @@ describe('server settings', () => {
       maxConnections: 1_024,
       maxStoreBytes: null,
       maxPayloadBytes: null,
-      scannerRowsPerSecond: 500,
+      scannerRowsPerSecond: 400,
       statusListen: 'main',
       logLevel: 'info',
       migrate: true,
