@@ -4,6 +4,7 @@ import { systemEnvironment } from '../../src/api/environment.ts';
 import { silentLogger } from '../../src/api/logger.ts';
 import { KNOBS } from '../../src/core/knobs.ts';
 import { EngineQueue } from '../../src/engine/engine-queue.ts';
+import { LeaseIndex } from '../../src/engine/scheduling/lease-index.ts';
 import { Journal } from '../../src/storage/cassandra/journal.ts';
 import { memoryKeyspace } from './memory-keyspace.ts';
 
@@ -120,6 +121,16 @@ test('beside a tenant, the small reports after large ones share commits', async 
   using append = vi.spyOn(Journal.prototype, 'append');
   await queue.settle({ nack, release });
   expect(append.mock.calls.length).toBeLessThan(30);
+});
+
+test('a thousand refused reports look for their followers once', async () => {
+  const queue = await start();
+  await queue.configure('t', { ordered: true });
+  await queue.enqueue('t', many(2, { payload: 1 }));
+  const [first, second] = (await queue.lease({ max: 2, maxPerTopic: 2 })).map(({ leaseId }) => ({ leaseId }));
+  using searches = vi.spyOn(LeaseIndex.prototype, 'of');
+  await queue.settle({ nack: many(999, { ...first!, priority: 50 }), ack: [second!] });
+  expect(searches.mock.calls.length).toBeLessThan(10);
 });
 
 test('the steps of long work count texts with their size in a commit', async () => {

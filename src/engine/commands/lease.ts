@@ -24,7 +24,15 @@ import { damageError, type State } from '../state/state.ts';
 import { largeBytesAt, rowsWithinBytes, withinBytes } from '../state/steps.ts';
 import type { Grant } from '../state/task-content.ts';
 import { taskIdOf } from '../state/task-id.ts';
-import { inlineBytes, isRetry, jsonBytes, leasedBytes, maxRunMsOf, stepBytes, successor } from '../state/task-row.ts';
+import {
+  historyBytes,
+  inlineBytes,
+  isRetry,
+  leasedBytes,
+  maxRunMsOf,
+  stepBytes,
+  successor,
+} from '../state/task-row.ts';
 import { type Log, type Topic, taskIn } from '../state/topic.ts';
 import { cancelPurged, expire, heldBytes } from '../state/transitions.ts';
 
@@ -371,8 +379,8 @@ function take(engine: Engine, call: Call, share: Share, logs: readonly Log[], li
         share.count++;
         share.allowed--;
         left--;
-        if (!topic.settings.ordered || row.history === null) continue;
-        share.historyBytes += jsonBytes(row.history);
+        if (!topic.settings.ordered) continue;
+        share.historyBytes += historyBytes(row);
         // In an ordered topic, takes no more tasks after one whose earlier lease ran out. The worker may suspect that
         // task of a crash, and release it unstarted (`client/suspects.ts`). Later tasks would then overtake it.
         if (lapsesOf(row.history) > 0 || share.historyBytes > ORDERED_HISTORY_BYTES) [share.allowed, left] = [0, 0];

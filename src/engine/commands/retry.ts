@@ -14,7 +14,7 @@ import type { Engine } from '../engine.ts';
 import type { Lease } from '../scheduling/lease-index.ts';
 import { byOrder } from '../state/ordered-topics.ts';
 import type { State } from '../state/state.ts';
-import { changed, endsAtTimeOut, jsonBytes, maxRunMsOf } from '../state/task-row.ts';
+import { changed, endsAtTimeOut, historyBytes, maxRunMsOf } from '../state/task-row.ts';
 import type { Topic } from '../state/topic.ts';
 import { cancelPurged, deadLetter, move, tierIn } from '../state/transitions.ts';
 
@@ -158,8 +158,7 @@ export function releaseFollowers(engine: Engine, topic: Topic, first: TaskRow, b
   const followers = state.all('task', keys).filter((row) => row.status === 'leased' && row.leaseId === first.leaseId);
   // One decision cannot rewrite far more history than a lease of an ordered topic may take (Q10). So such tasks stay
   // leased. They were leased before the topic became ordered.
-  const historyBytes = followers.reduce((sum, { history }) => sum + jsonBytes(history ?? ''), 0);
-  if (historyBytes > 2 * ORDERED_HISTORY_BYTES) return;
+  if (followers.reduce((sum, row) => sum + historyBytes(row), 0) > 2 * ORDERED_HISTORY_BYTES) return;
   for (const row of followers) {
     const patch = { ...released(row, FOLLOWER_REASON, now), leaseId: byWorker ? row.leaseId : null };
     if (row.era < topic.era) cancelPurged(state, row, now);

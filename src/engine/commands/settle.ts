@@ -27,7 +27,7 @@ import { forAll } from '../state/cache-miss.ts';
 import { assertLease, type LeasedRow } from '../state/invariants.ts';
 import { byOrder } from '../state/ordered-topics.ts';
 import { damageError, type State } from '../state/state.ts';
-import { largeBytesOf, withinBytes, withShrinking } from '../state/steps.ts';
+import { largeBytesAt, largeBytesOf, withinBytes, withShrinking } from '../state/steps.ts';
 import { replaceContent, storeContent } from '../state/task-content.ts';
 import { changed, maxRunMsOf, stepBytes, taskBytes } from '../state/task-row.ts';
 import type { Topic } from '../state/topic.ts';
@@ -124,7 +124,10 @@ async function settleInSteps(engine: Engine, items: readonly Item[], results: Re
   let [pending, maxItems]: [readonly Item[], number] = [items, items.length];
   if (engine.steps.areShort && rewritesMuch(engine, items)) await engine.steps.turn(items[0]!.token.place.topic);
   do {
-    const step = await withShrinking(Math.min(maxItems, pending.length), (count, maxBytes) => {
+    const offered = Math.min(maxItems, pending.length);
+    const step = await withShrinking(offered, async (count, maxBytes) => {
+      // Yields before a smaller try, because the aborted one took as long as a step.
+      if (count < offered) await engine.steps.turn(pending[0]!.token.place.topic);
       // Lets the next step grow again. Otherwise one large report would cause a commit for each later one.
       maxItems = 2 * count;
       const options = { maxBytes, isLongWork: pending.length < items.length };
@@ -220,9 +223,12 @@ function settleStep(engine: Engine, items: readonly Item[], maxItems: number) {
     step.map(({ token }) => token.place),
   );
   const now = env.now();
+  const keptInOrder = new Set<string>();
   const answers = forAll(step, (item, at) => {
     const answer = settleOne(engine, item, now);
-    if (!answer.ok) keepOrder(engine, sorted, at, now);
+    // Keeps the order once for each lease call and topic. The first refused task has all others among its followers.
+    const lease = answer.ok ? null : `${item.token.leaseId}\n${item.token.place.topic}`;
+    if (lease !== null && !keptInOrder.has(lease) && keepOrder(engine, sorted, at, now)) keptInOrder.add(lease);
     return answer;
   });
   return { sorted, answers };
@@ -231,16 +237,19 @@ function settleStep(engine: Engine, items: readonly Item[], maxItems: number) {
 /**
  * Releases the later tasks of a lease call in an ordered topic, if a refused report has left its task leased and an ack
  * follows. Otherwise those tasks would be completed before the refused one, which may run again.
+ * @returns whether that was the case
  */
-function keepOrder(engine: Engine, items: readonly Item[], refusedAt: number, now: number): void {
+function keepOrder(engine: Engine, items: readonly Item[], refusedAt: number, now: number): boolean {
   const { kind, token } = items[refusedAt]!;
   const topic = engine.state.topic(token.place.topic);
-  if (!topic.settings.ordered || topic.damage !== null || kind === 'extend' || kind === 'progress') return;
+  if (!topic.settings.ordered || topic.damage !== null || kind === 'extend' || kind === 'progress') return false;
   const row = engine.state.get('task', token.place);
   const isOvertaking = ({ kind, token: { place, leaseId } }: Item): boolean =>
     kind === 'ack' && place.topic === topic.name && leaseId === token.leaseId;
-  if (row?.status === 'leased' && row.leaseId === token.leaseId && items.slice(refusedAt + 1).some(isOvertaking))
-    releaseFollowers(engine, topic, row, true, now);
+  if (row?.status !== 'leased' || row.leaseId !== token.leaseId) return false;
+  if (!items.slice(refusedAt + 1).some(isOvertaking)) return false;
+  releaseFollowers(engine, topic, row, true, now);
+  return true;
 }
 
 /** The size of the large payload that an item replaces. */
@@ -257,11 +266,11 @@ function replacedBytesOf(state: State, { token: { place }, input }: Item): numbe
 function taskBytesOf(state: State, { kind, token: { place } }: Item, counted: Set<string>): number {
   const rowBytes = largeBytesOf(state.topics, place);
   if (counted.has(place.topic) || (kind !== 'nack' && kind !== 'release')) return rowBytes;
-  const [topic, bytes] = [state.topic(place.topic), rowBytes + HISTORY_SHARE * KNOBS.stepBytes];
+  const [topic, addedBytes] = [state.topic(place.topic), HISTORY_SHARE * KNOBS.stepBytes];
   const leased = topic.settings.ordered ? topic.leasedRows : 0;
-  if (leased <= 1 || leased > ORDERED_LEASE_TASKS) return bytes;
+  if (leased <= 1 || leased > ORDERED_LEASE_TASKS) return rowBytes + addedBytes;
   counted.add(topic.name);
-  return leased * bytes;
+  return topic.logs.reduce((sum, log) => sum + log.leased * (largeBytesAt(log, log.completionCursor) + addedBytes), 0);
 }
 
 /**

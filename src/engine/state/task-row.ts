@@ -117,6 +117,9 @@ const growthOf = (text: string | null): number =>
 /** The size of a text in a commit to a remote store, which is JSON. A control character takes six bytes there. */
 export const jsonBytes = (text: string): number => Buffer.byteLength(JSON.stringify(text));
 
+/** The size of a task's attempt history in a commit to a remote store. */
+export const historyBytes = memoizedSize(({ history }: Task) => (history === null ? 0 : jsonBytes(history)));
+
 /** Returns the next version of a row of any table. */
 export const changed = <R extends { readonly version: number }>(row: R, patch: Partial<R>): R => ({
   ...row,
