@@ -47,8 +47,8 @@ export class Greeter {
   #missed: readonly string[] = [];
   #missedAt = 0;
   /**
-   * This server's joins by majority vote, since it last greeted all members successfully. `at` is the time of the
-   * latest such join. `notBefore` is the end of the back-off after it.
+   * Counts how often this server has joined although it reached only a majority of the members. Reaching all of them
+   * resets it. `at` is the time of the latest such join, and `notBefore` the end of the back-off after it.
    */
   #majorityJoins = NO_JOINS;
 

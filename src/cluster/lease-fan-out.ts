@@ -214,8 +214,8 @@ export class LeaseFanOut {
     let order = this.#rotate(round, sources);
     while (order.length > 0 && !(await this.#takeFrom(round, order[0]!, request))) {
       const rest = order.slice(1);
-      // Until the call has a task, each server that it asks uses up its turn in the rotation. Otherwise the server
-      // after an empty server would get that server's turn as well as its own.
+      // Advances the rotation past each server that had no task. Otherwise the next server would be asked first twice:
+      // now, and again in the next call.
       const unasked = sources.map((source) => rest.find((other) => other === source) ?? null);
       order = round.tasks.length > 0 ? rest : this.#rotate(round, unasked);
     }

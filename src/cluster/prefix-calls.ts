@@ -30,8 +30,8 @@ export function prefixCalls(self: Membership, router: Router): PrefixCalls {
    */
   async function broadcast(prefix: string): Promise<void> {
     const rows = await router.of(null, 'prefix', [prefix]);
-    // The prefix cleaner has deleted the row since the change, so there is nothing to send. The call cannot report
-    // success, because owners may keep the older settings until they next read the tables.
+    // A missing row was deleted by the prefix cleaner after the change. Without it, this call cannot tell the owners,
+    // which may keep the old settings for a while. So it must not report success.
     if (rows[0] === null) throw new QueueError('outcome-unknown');
     const written = Promise.all(rows.map((row) => row && untilWritten(self, 'prefix', row, row.version)));
     await written.finally(() => rows[0] && router.each('applyPrefix', [rows[0]]));
