@@ -238,3 +238,18 @@ test('a crash of the worker uses up the last attempt of only the first task of a
   await server.pass(5_000);
   expect((await server.queue.topic('t')).counts).toMatchObject({ dead: 1, ready: 4 });
 });
+
+test('one settle call releases the followers of many topics in several steps (Q10)', async () => {
+  const { queue, store } = await withOrders();
+  const topics = Array.from({ length: 20 }, (_, index) => `orders/${index}`);
+  const ack = [];
+  for (const topic of topics) {
+    await queue.enqueue(topic, withPayloads(Array.from({ length: 100 }, (_, index) => index)));
+    const [first, second] = leasesOf(await queue.lease({ topics: [topic], max: 100, maxPerTopic: 100 }));
+    ack.push({ ...first!, result: 'x'.repeat(2 ** 20) }, second!);
+  }
+  const commits = vi.spyOn(store, 'commit');
+  expect((await queue.settle({ ack })).ack.filter(({ ok }) => ok)).toEqual([]);
+  expect((await queue.topic('orders/*')).counts).toMatchObject({ leased: 20, ready: 1_980 });
+  expect(Math.max(...commits.mock.calls.map(([changes]) => changes.length))).toBeLessThan(500);
+});

@@ -9,7 +9,7 @@ import type { SettleItem, SettleRequest, SettleResult } from '../../api/queue.ts
 import { checkCount, checkReason, encodePayload } from '../../api/validate.ts';
 import { checkAttemptError } from '../../core/attempt-error.ts';
 import { backoffMs } from '../../core/backoff.ts';
-import { DELAY_MS, LEASE_MS, ORDERED_LEASE_TASKS, PROGRESS_BYTES, RUN_MS, SETTLE_ITEMS } from '../../core/bounds.ts';
+import { DELAY_MS, LEASE_MS, PROGRESS_BYTES, RUN_MS, SETTLE_ITEMS } from '../../core/bounds.ts';
 import { ERROR_CODES, type ErrorCode, invalid, QueueError } from '../../core/errors.ts';
 import { checkFields, hasOnly } from '../../core/fields.ts';
 import { KNOBS } from '../../core/knobs.ts';
@@ -205,6 +205,9 @@ const isUnreadable = (error: unknown): boolean =>
  */
 const HISTORY_SHARE = 1 / 400;
 
+/** The rows that a report usually changes, at most: its task, a new task, its messages and its result. */
+const ROWS_PER_REPORT = 5;
+
 /**
  * Applies as many reports as fit into a step, at most `maxItems`. Usually all fit. The exceptions are large tasks, and
  * calls with more than 400 nacks and releases.
@@ -224,14 +227,18 @@ function settleStep(engine: Engine, items: readonly Item[], maxItems: number) {
   );
   const now = env.now();
   const keptInOrder = new Set<string>();
+  let isFull = false;
   const answers = forAll(step, (item, at) => {
+    // Ends the step early if released followers have changed far more rows than the estimate above allows for (Q10).
+    isFull ||= state.changedRows.length > at * ROWS_PER_REPORT + KNOBS.stepRows;
+    if (isFull) return [];
     const answer = settleOne(engine, item, now);
     // Keeps the order once for each lease call and topic. The first refused task has all others among its followers.
     const lease = answer.ok ? null : `${item.token.leaseId}\n${item.token.place.topic}`;
     if (lease !== null && !keptInOrder.has(lease) && keepOrder(engine, sorted, at, now)) keptInOrder.add(lease);
     return answer;
   });
-  return { sorted, answers };
+  return { sorted, answers: answers.flat() };
 }
 
 /**
@@ -268,7 +275,7 @@ function taskBytesOf(state: State, { kind, token: { place } }: Item, counted: Se
   if (counted.has(place.topic) || (kind !== 'nack' && kind !== 'release')) return rowBytes;
   const [topic, addedBytes] = [state.topic(place.topic), HISTORY_SHARE * KNOBS.stepBytes];
   const leased = topic.settings.ordered ? topic.leasedRows : 0;
-  if (leased <= 1 || leased > ORDERED_LEASE_TASKS) return rowBytes + addedBytes;
+  if (leased <= 1) return rowBytes + addedBytes;
   counted.add(topic.name);
   return topic.logs.reduce((sum, log) => sum + log.leased * (largeBytesAt(log, log.completionCursor) + addedBytes), 0);
 }
