@@ -78,7 +78,7 @@ const KEYED: Readonly<Record<string, Keyed>> = {
   cancel: ['DELETE /v1/topics/{topic}/tasks/{id}', PRODUCE_OR_ADMIN, 200, FORBIDDEN],
   endAttempt: ['POST /v1/topics/{topic}/tasks/{id}/end-attempt', ADMIN, 200, FORBIDDEN, afterLease],
   reschedule: ['PATCH /v1/topics/{topic}/tasks/{id}', PRODUCE_OR_ADMIN, 200, FORBIDDEN, { priority: 9 }],
-  lease: ['POST /v1/leases', ['consume'], 200, FORBIDDEN, (topic) => ({ topics: [topic] })],
+  lease: ['POST /v1/leases', ['consume'], 200, FORBIDDEN, (topic) => ({ topics: [topic], leaseMs: 600_000 })],
   settle: ['POST /v1/leases/settle', ['consume'], 200, NO_LEASE, ackFor],
   watchLeases: ['POST /v1/leases/watch', ['consume'], 200, [200, { ended: [{ cause: 'lease-lost' }] }], watchFor],
   // A valid call is answered only when the server stops. test/client/presence.test.ts makes such calls.
