@@ -18,6 +18,8 @@ import { tasksOf } from '../support/queue.ts';
 import { tempDir } from '../support/temp.ts';
 import { it } from './support/queue.ts';
 
+vi.setConfig({ testTimeout: 60_000 });
+
 const CLIENT = new URL('../../dist/client/index.js', import.meta.url);
 const IMPORT_CLIENT = `import { Client } from '${CLIENT}';`;
 
@@ -63,6 +65,12 @@ new Client(url).subscriber('t', { leaseMs }).run(async ({ payload }) => {
   await opened;
 });`;
 
+/**
+ * The standby sends its first extension when about a quarter of the lease is left. On a busy machine, a new connection
+ * with TLS can take more than half a second.
+ */
+const LEASE_MS = 8_000;
+
 const block = (ms: number) => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ms);
 
 function startWorker(options: object, env: Record<string, string> = {}, program = WORKER) {
@@ -98,12 +106,11 @@ it('a blocked worker keeps its leases, also with TLS through a proxy', async () 
   const tls = await authority.issue('server', { addresses: ['127.0.0.1', '192.0.2.1'] });
   const [plain, secure] = [await serverForTest(), await serverForTest({ tls, anyHost: true })];
   const env = { https_proxy: await startTunnel(secure.port) };
-  const leaseMs = 2_000;
   const run = async (queue: Queue, url: string) => {
     await queue.enqueue('t', tasksOf(3, { maxAttempts: 1 }));
-    const worker = startWorker({ url, tls: { ca: authority.ca }, leaseMs }, env);
+    const worker = startWorker({ url, tls: { ca: authority.ca }, leaseMs: LEASE_MS }, env);
     await eventually(() => queue.status().delivered === 3);
-    await outlastLease(queue, leaseMs);
+    await outlastLease(queue, LEASE_MS);
     worker.stdin.end();
     expect(await finalStates(queue)).toEqual(Array(3).fill('done'));
   };
@@ -111,7 +118,6 @@ it('a blocked worker keeps its leases, also with TLS through a proxy', async () 
 });
 
 it('a worker keeps its leases while its handlers fill the thread pool, which resolves host names', async () => {
-  const leaseMs = 2_000;
   const run = async (payload: string) => {
     const { queue, port } = await serverForTest();
     const fifo = join(tempDir(), 'fifo');
@@ -126,9 +132,9 @@ it('a worker keeps its leases while its handlers fill the thread pool, which res
     });
     const url = (await listen(proxy)).url.replace('127.0.0.1', 'localhost');
     await queue.enqueue('t', { payload, maxAttempts: 1 });
-    const worker = startWorker({ url, leaseMs, fifo }, { UV_THREADPOOL_SIZE: '1' }, POOL_WORKER);
+    const worker = startWorker({ url, leaseMs: LEASE_MS, fifo }, { UV_THREADPOOL_SIZE: '1' }, POOL_WORKER);
     await eventually(() => queue.status().delivered === 1);
-    await outlastLease(queue, 2 * leaseMs);
+    await outlastLease(queue, 2 * LEASE_MS);
     worker.stdin.end();
     await writeFile(fifo, '');
     expect(await finalStates(queue)).toEqual(['done']);
@@ -214,8 +220,8 @@ it('a drain begins no task that waits behind a blocking handler', async ({ clien
 
 it('blocks that together last for over ten lease times cost no attempt', async () => {
   const { queue, url } = await serverForTest();
-  await queue.enqueue('t', tasksOf(3, { payload: 5_500, maxAttempts: 1 }));
-  startWorker({ url, leaseMs: 1_000 }, {}, SLOW_WORKER);
+  await queue.enqueue('t', tasksOf(3, { payload: 11_000, maxAttempts: 1 }));
+  startWorker({ url, leaseMs: 2_000 }, {}, SLOW_WORKER);
   expect(await finalStates(queue)).toEqual(Array(3).fill('done'));
 });
 
