@@ -10,7 +10,7 @@ import { MetricsRecorder } from '../api/queue-metrics.ts';
 import { shardOf } from '../core/message-keys.ts';
 import type { PeerAnswers } from '../core/wire.ts';
 import { Counters } from '../engine/counters.ts';
-import type { Suspect } from '../engine/scanner-protocol.ts';
+import type { ScannedLog } from '../engine/scanner-protocol.ts';
 import { PeriodicJob } from '../engine/services/periodic-job.ts';
 import type { Keyspace } from '../storage/cassandra/keyspace.ts';
 import { LeaseFanOut, type LeaseHere } from './lease-fan-out.ts';
@@ -76,9 +76,9 @@ export class ClusterQueue extends RoutedQueue implements Queue {
    * Sends the completion scanner's findings to the owners of their logs, for repair. A finding is dropped if its shard
    * has no owner or moves. The scanner's next pass finds it again.
    */
-  readonly rescue = (suspects: readonly Suspect[]) => {
+  readonly rescue = (scannedLogs: readonly ScannedLog[]) => {
     const { members, store } = this.#self.joined;
-    const owned = suspects.filter(({ topic }) => this.hasOwner(topic));
+    const owned = scannedLogs.filter(({ topic }) => this.hasOwner(topic));
     const byOwner = Map.groupBy(owned, ({ topic }) => members.ownerOf(shardOf(topic, store.shards))?.name);
     return Promise.all([...byOwner.values()].map((some) => this.#router.of(some[0]!.topic, 'rescue', [some])));
   };

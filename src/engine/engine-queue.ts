@@ -41,7 +41,7 @@ import { Engine, type EngineOptions } from './engine.ts';
 import { rethrowWithTopic } from './loading/damaged-topics.ts';
 import { busiest } from './queries/topic-info.ts';
 import { endLeasesOfKeys } from './queries/workers.ts';
-import type { Suspect } from './scanner-protocol.ts';
+import type { ScannedLog } from './scanner-protocol.ts';
 import { EventWaits } from './scheduling/event-waits.ts';
 import { createServices, type Services } from './services/create-services.ts';
 import { PREFIXES_VERSION } from './state/prefix-slots.ts';
@@ -200,9 +200,9 @@ export class EngineQueue extends QueueBase implements Queue {
     return this.#run(async () => untilReady(this.#engine, checkLease(request), request.signal));
   }
 
-  /** Examines and repairs the logs that a peer's completion scanner suspects. */
-  rescue(suspects: readonly Suspect[]): Promise<void> {
-    return this.#run(() => this.#services.rescuer.rescue(suspects));
+  /** Examines and repairs the logs that a peer's completion scanner has reported. */
+  rescue(scannedLogs: readonly ScannedLog[]): Promise<void> {
+    return this.#run(() => this.#services.rescuer.rescue(scannedLogs));
   }
 
   enqueue(topic: string, tasks: readonly TaskInput[], options?: EnqueueOptions): Promise<readonly EnqueueResult[]>;

@@ -44,7 +44,7 @@ import { Shards } from './parking/shards.ts';
 import { TimerReader } from './parking/timer-reader.ts';
 import { QueryCache } from './queries/query-cache.ts';
 import { TopicScan } from './queries/topic-scan.ts';
-import type { Suspect } from './scanner-protocol.ts';
+import type { ScannedLog } from './scanner-protocol.ts';
 import { LeaseGrace } from './scheduling/lease-grace.ts';
 import { LeaseIndex } from './scheduling/lease-index.ts';
 import { Retention } from './scheduling/retention.ts';
@@ -90,7 +90,7 @@ const DEFAULT_SPARE_TOPICS = 10_000;
 /** The calls that the engine routes through the cluster, because another server may own the topic. */
 export interface ClusterCalls extends Pick<Queue, 'enqueue' | 'task' | 'topic' | 'recentEvents' | 'backlogs'> {
   /** Sends each log that may need a repair, as found by the completion scanner, to the server that owns it. */
-  readonly rescue: (suspects: readonly Suspect[]) => Promise<unknown>;
+  readonly rescue: (scannedLogs: readonly ScannedLog[]) => Promise<unknown>;
   /** Whether a live server owns a topic. If not, a call for it waits for up to `KNOBS.ownerWaitMs`. */
   hasOwner(topic: string): boolean;
 }

@@ -1,13 +1,13 @@
 /**
  * The messages between the two halves of the completion scanner. The scanner reads all checkpoints, and reports each
- * active log (a suspect) to its owner. The owner's rescuer looks for symptoms in that log, repairs them, and counts the
+ * active log to its owner. The owner's rescuer looks for symptoms in that log, repairs them, and counts the
  * repairs.
  */
 import type { ScannerStatus } from '../api/types.ts';
 import type { CheckpointRow, KeyOf } from '../storage/tables.ts';
 
 /** An active log, healthy or not, with the completion scanner's findings. */
-export interface Suspect extends KeyOf<'checkpoint'> {
+export interface ScannedLog extends KeyOf<'checkpoint'> {
   /** Open tasks whose lease, back-off or time to live is over. */
   readonly stalledIds: readonly number[];
   /** Whether the completion cursor should have moved on, because the task at the cursor is not open. */

@@ -6,7 +6,7 @@
  * Timers and wake-ups normally keep tasks moving, but they live in memory, and a bug can lose one. The scanner reads
  * only the store, so it still finds the overdue work. See docs/adr/0012-the-completion-scanner.md.
  *
- * The scanner repairs nothing itself, because the tables can be a second behind. It reports each log as a *suspect* to
+ * The scanner repairs nothing itself, because the tables can be a second behind. It reports each active log to
  * the topic's owner, which decides in `rescuer.ts`.
  */
 
@@ -20,7 +20,7 @@ import {
   StoreUnavailableError,
 } from '../../storage/store.ts';
 import { type CheckpointRow, DELAYED_TIER, isActive, type ScannerRow, type TaskRow } from '../../storage/tables.ts';
-import { isBeforeWakeUp, isOverdue, type Suspect } from '../scanner-protocol.ts';
+import { isBeforeWakeUp, isOverdue, type ScannedLog } from '../scanner-protocol.ts';
 import { openRangesOf } from '../state/open-tasks.ts';
 import { largeBytesAt, stepSize } from '../state/steps.ts';
 import { dueTime, isOpen } from '../state/task-row.ts';
@@ -42,13 +42,13 @@ const QUERY_ROWS = 10;
 const costOfQuery = (rows: number, rowBytes: number): number =>
   Math.ceil(Math.max(QUERY_ROWS, rows, Math.min(rows * rowBytes, MAX_PAYLOAD_BYTES.max) / KNOBS.largeRowBytes));
 
-type Findings = Pick<Suspect, 'stalledIds' | 'isCursorStuck' | 'hidden'>;
+type Findings = Pick<ScannedLog, 'stalledIds' | 'isCursorStuck' | 'hidden'>;
 const NO_FINDINGS: Findings = { stalledIds: [], isCursorStuck: false };
 
 /** The scanner's interface to the rescuers (`rescuer.ts`), which do the repairs. */
 export interface Rescuers {
-  /** Sends each suspect (a log that may need a repair) to the rescuer on its topic's owner. */
-  rescue(suspects: readonly Suspect[]): Promise<unknown>;
+  /** Sends each scanned log to the rescuer on its topic's owner. */
+  rescue(scannedLogs: readonly ScannedLog[]): Promise<unknown>;
   /** Makes this server's rescuer check that its timer queues and services have not lost their callbacks. */
   checkTimers(): Promise<void>;
 }
@@ -111,8 +111,8 @@ export class CompletionScanner implements Service {
     // Charges the budget for the page's row limit, unless this is the last page. `rows.length` would be too low,
     // because it omits some rows that the store has read, such as settings.
     await this.#spend(next === null ? rows.length : KNOBS.scannerPageRows);
-    const suspects = await this.#suspectsAmong(rows.filter(isActive));
-    if (suspects.length > 0) await this.#rescuers.rescue(suspects);
+    const scannedLogs = await this.#scanLogs(rows.filter(isActive));
+    if (scannedLogs.length > 0) await this.#rescuers.rescue(scannedLogs);
     // Checks this server's timers after the last page of a slice. `rescue` checks them too, but never runs on a server
     // without active logs. Such a server can still lose the timer for its schedules.
     if (next === null) await this.#rescuers.checkTimers();
@@ -148,10 +148,10 @@ export class CompletionScanner implements Service {
   }
 
   /**
-   * Examines each log, and returns a report (`Suspect`) for its owner, even if the log looks healthy. Only the owner
+   * Examines each log, and returns the findings for its owner, even if the log looks healthy. Only the owner
    * can see whether a timer or a wake-up is missing.
    */
-  async #suspectsAmong(logs: readonly CheckpointRow[]): Promise<readonly Suspect[]> {
+  async #scanLogs(logs: readonly CheckpointRow[]): Promise<readonly ScannedLog[]> {
     if (logs.length === 0) return [];
     const { engine } = this.#context;
     const unindexed = await engine.store.checkpoints.unindexed(logs).catch((error: unknown) => {
@@ -162,15 +162,15 @@ export class CompletionScanner implements Service {
     // Charges the budget two reads for each log: the check of its index entries here, and the owner's own read of its
     // checkpoint. On a remote store, each of these reads is a query.
     await this.#spend(2 * logs.length * (engine.commits.isRemote ? QUERY_ROWS : 1));
-    const suspects: Suspect[] = [];
+    const scannedLogs: ScannedLog[] = [];
     for (const log of logs) {
       const { topic, tier } = log;
       const isUnindexed = unindexed.some((key) => key.topic === topic && key.tier === tier);
       const reading = tier === DELAYED_TIER ? this.#readFirstDelayed(log) : this.#walkBetweenCursors(log);
       const findings = await reading.catch((error: unknown) => this.#skipUnreadable(log, error));
-      suspects.push({ topic, tier, isUnindexed, ...findings });
+      scannedLogs.push({ topic, tier, isUnindexed, ...findings });
     }
-    return suspects;
+    return scannedLogs;
   }
 
   /** Lets the scan go on after a log whose tasks are unavailable or damaged. Rethrows any other error. */

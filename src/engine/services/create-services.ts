@@ -10,7 +10,7 @@ import type { Engine } from '../engine.ts';
 import { INTERVAL_MS } from '../history/activity.ts';
 import { quarantineDamaged } from '../loading/damaged-topics.ts';
 import { TimerLookahead } from '../parking/timer-lookahead.ts';
-import type { Suspect } from '../scanner-protocol.ts';
+import type { ScannedLog } from '../scanner-protocol.ts';
 import { isDamageError } from '../state/state.ts';
 import { TYPICAL_TOPIC_BYTES } from '../state/topic.ts';
 import { CompletionScanner, type Rescuers } from './completion-scanner.ts';
@@ -119,9 +119,9 @@ export function createServices(context: ServiceContext) {
     scheduleRunner: perSchedule('fire a schedule', KNOBS.jobSlots, (engine, name) => fire(engine, name, log)),
   };
   const rescuer = new Rescuer(context, jobs);
-  const rescueHere = (suspects: readonly Suspect[]) => run(() => rescuer.rescue(suspects));
+  const rescueHere = (scannedLogs: readonly ScannedLog[]) => run(() => rescuer.rescue(scannedLogs));
   const rescuers: Rescuers = {
-    rescue: (suspects) => env.cluster?.rescue(suspects) ?? rescueHere(suspects),
+    rescue: (scannedLogs) => env.cluster?.rescue(scannedLogs) ?? rescueHere(scannedLogs),
     checkTimers: () => rescueHere([]),
   };
   const recorder = new HistoryRecorder(context);

@@ -9,7 +9,7 @@ import { type CheckpointRow, isActive, type KeyOf, shardOfRow } from '../../stor
 import type { Engine } from '../engine.ts';
 import { entryFault, laneOf, skipsLane, waitingDueAt } from '../parking/index-entries.ts';
 import { ignoreDamage, withTopics } from '../parking/with-topics.ts';
-import { isOverdue, type Suspect, type Symptom } from '../scanner-protocol.ts';
+import { isOverdue, type ScannedLog, type Symptom } from '../scanner-protocol.ts';
 import { waitsFor } from '../state/ordered-topics.ts';
 import { dueTime } from '../state/task-row.ts';
 import { areMarksAhead } from '../state/trim-marks.ts';
@@ -23,24 +23,24 @@ const DISTANT_TIMER_MS = 180_000;
 /**
  * Finds logs whose work no server would find: their index entries are missing or wrong, or the feeder or the timer
  * reader has missed those entries.
- * @param suspects the logs to check. They belong to shards that this server serves
+ * @param scannedLogs the logs to check. They belong to shards that this server serves
  * @param readsTimers whether the timer reader is at work on a shard
  */
 export async function indexSymptoms(
   engine: Engine,
-  suspects: readonly Suspect[],
+  scannedLogs: readonly ScannedLog[],
   readsTimers: (shard: number) => boolean,
 ): Promise<Symptom[]> {
   const { state, store } = engine;
-  const flagged = suspects.filter(({ isUnindexed }) => isUnindexed);
+  const flagged = scannedLogs.filter(({ isUnindexed }) => isUnindexed);
   const unindexed = flagged.length === 0 ? [] : await store.checkpoints.unindexed(flagged);
-  const absent = suspects.filter(({ topic }) => !state.topics.has(topic));
+  const absent = scannedLogs.filter(({ topic }) => !state.topics.has(topic));
   // Pins the cache during the reads. If a call loads and changes a topic meanwhile, the checkpoint read here is stale.
   // The pin keeps that topic in `state.topics`, so the check below skips it.
   const stored = absent.length === 0 ? [] : await readLogs(engine, absent).finally(state.residents.cache.pin().end);
   const outdated = [
     ...stored.filter((one) => isOutdated(engine, one)).map(({ log }) => log),
-    ...committedLogs(engine, suspects).filter((log) => hasOldLane(log, state.topic(log.topic).settings)),
+    ...committedLogs(engine, scannedLogs).filter((log) => hasOldLane(log, state.topic(log.topic).settings)),
   ].map(({ topic }) => topic);
   const symptoms = stored.flatMap((one) => {
     const { log } = one;
@@ -54,7 +54,7 @@ export async function indexSymptoms(
   await withTopics(engine, outdated, (topics) => topics.forEach(engine.indexEntries.correct, engine.indexEntries));
   // Uses the index columns as the evidence for an unindexed log. The rescuer repairs only if two checks find the same
   // evidence. `log.version` would not work, because it keeps changing in a busy log.
-  for (const log of [...unindexed, ...committedLogs(engine, suspects).filter((one) => lacksEntry(engine, one))])
+  for (const log of [...unindexed, ...committedLogs(engine, scannedLogs).filter((one) => lacksEntry(engine, one))])
     symptoms.push(symptomOf(engine, log, [log.lane, log.listedAt, log.timerAt]));
   return symptoms;
 }
@@ -62,11 +62,11 @@ export async function indexSymptoms(
 const isSameLog = (a: KeyOf<'checkpoint'>, b: KeyOf<'checkpoint'>): boolean => a.topic === b.topic && a.tier === b.tier;
 
 /**
- * Returns the checkpoints of those `suspects` that are in memory. Skips topics with unsent changes, because their index
+ * Returns the checkpoints of the scanned logs that are in memory. Skips topics with unsent changes, because their index
  * entries are updated only with the next commit.
  */
-const committedLogs = ({ state }: Engine, suspects: readonly Suspect[]): readonly CheckpointRow[] =>
-  suspects.flatMap(({ topic, tier }) => {
+const committedLogs = ({ state }: Engine, scannedLogs: readonly ScannedLog[]): readonly CheckpointRow[] =>
+  scannedLogs.flatMap(({ topic, tier }) => {
     const log = state.topics.get(topic)?.find(tier);
     return log?.topic.isServed && !state.changedTopics.has(log.topic) ? log.toRow() : [];
   });
@@ -86,10 +86,10 @@ interface StoredLog {
 }
 
 /**
- * Reads the suspects' active checkpoints, each with the settings that its topic inherits from prefixes. To save reads,
+ * Reads the active checkpoints of scanned logs, each with the settings that its topic inherits from prefixes. To save reads,
  * it fetches a topic's own settings and its other checkpoints only if the log looks faulty without them.
  */
-async function readLogs(engine: Engine, keys: readonly Suspect[]): Promise<readonly StoredLog[]> {
+async function readLogs(engine: Engine, keys: readonly ScannedLog[]): Promise<readonly StoredLog[]> {
   const { state, store } = engine;
   const logs = (await store.read('checkpoint', keys)).flatMap((log): StoredLog | [] =>
     log !== null && isActive(log) ? { log, logs: [log], settings: state.prefixes.settingsOf(`${log.topic}*`) } : [],
@@ -102,9 +102,9 @@ async function readLogs(engine: Engine, keys: readonly Suspect[]): Promise<reado
     one.settings = { ...one.settings, ...parseSettings(row?.settings ?? '{}') };
     one.logs = checkpoints;
   }
-  for (const suspect of keys.filter(({ stalledIds }) => stalledIds.length > 0)) {
-    const one = logs.find(({ log }) => isSameLog(log, suspect));
-    if (one !== undefined) one.hasUntimedTask = await isUntimed(engine, one.log, suspect.stalledIds[0]!);
+  for (const scanned of keys.filter(({ stalledIds }) => stalledIds.length > 0)) {
+    const one = logs.find(({ log }) => isSameLog(log, scanned));
+    if (one !== undefined) one.hasUntimedTask = await isUntimed(engine, one.log, scanned.stalledIds[0]!);
   }
   return logs;
 }

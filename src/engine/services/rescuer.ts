@@ -1,5 +1,5 @@
 /**
- * The rescuer runs on a topic's owner. It examines the logs that the completion scanner suspects, and repairs them.
+ * The rescuer runs on a topic's owner. It examines the logs that the completion scanner reports, and repairs them.
  *
  * A symptom is overdue work that no service is handling. A busy or paused server shows symptoms for a moment. So the
  * rescuer examines twice, and repairs only a symptom that has not changed in between.
@@ -12,7 +12,7 @@ import { PartitionUnavailableError, StoreDamagedError } from '../../storage/stor
 import { DELAYED_TIER, type KeyOf, shardOfRow, type TaskRow } from '../../storage/tables.ts';
 import { loadIsolated } from '../loading/unavailable-topics.ts';
 import { ignoreDamage, withTopics } from '../parking/with-topics.ts';
-import { isBeforeWakeUp, isOverdue, type Suspect, type Symptom } from '../scanner-protocol.ts';
+import { isBeforeWakeUp, isOverdue, type ScannedLog, type Symptom } from '../scanner-protocol.ts';
 import { SCANNER_WORKING_SECONDS } from '../scheduling/lease-grace.ts';
 import type { SystemTimer } from '../scheduling/timer-queue.ts';
 import { advanceCursors } from '../state/checkpoints.ts';
@@ -57,15 +57,15 @@ export class Rescuer {
   }
 
   /**
-   * Examines the logs in `suspects` that this server owns, and repairs their faults. It also checks `#systemTimers`.
+   * Examines the logs in `scannedLogs` that this server owns, and repairs their faults. It also checks `#systemTimers`.
    * @param schedules the names of overdue schedules
    */
-  async rescue(suspects: readonly Suspect[], schedules: readonly string[] = []): Promise<void> {
+  async rescue(scannedLogs: readonly ScannedLog[], schedules: readonly string[] = []): Promise<void> {
     const { engine, warn, sleep } = this.#context;
-    const first = await this.#examine(suspects, schedules);
+    const first = await this.#examine(scannedLogs, schedules);
     if (first.size === 0) return;
     await sleep(CONFIRM_MS);
-    for (const [name, { kind, topic, what, evidence, repair }] of await this.#examine(suspects, schedules)) {
+    for (const [name, { kind, topic, what, evidence, repair }] of await this.#examine(scannedLogs, schedules)) {
       if (!first.get(name)?.evidence.every((value, index) => value === evidence[index])) continue;
       if ((await Promise.resolve(repair()).catch(this.#skipUnreadable)) === false) continue;
       // Does not count a repair that ended in a quarantine, which has its own log message and alert.
@@ -78,12 +78,15 @@ export class Rescuer {
   }
 
   /** Returns all symptoms (signs of overdue work), keyed by topic and description. Skips unreadable topics. */
-  async #examine(suspects: readonly Suspect[], schedules: readonly string[]): Promise<ReadonlyMap<string, Symptom>> {
+  async #examine(
+    scannedLogs: readonly ScannedLog[],
+    schedules: readonly string[],
+  ): Promise<ReadonlyMap<string, Symptom>> {
     const found = new Map<string, Symptom>();
-    const examine = async (some: readonly Suspect[]): Promise<void> => {
+    const examine = async (some: readonly ScannedLog[]): Promise<void> => {
       for (const symptom of await this.#symptomsOf(some)) found.set(`${symptom.what}\n${symptom.topic}`, symptom);
     };
-    await loadIsolated(suspects, ({ topic }) => topic, examine).catch(this.#skipUnreadable);
+    await loadIsolated(scannedLogs, ({ topic }) => topic, examine).catch(this.#skipUnreadable);
     for (const symptom of [...this.#systemTimerSymptoms(), ...this.#scheduleSymptoms(schedules)])
       found.set(symptom.what, symptom);
     return found;
@@ -98,11 +101,11 @@ export class Rescuer {
     return false;
   };
 
-  async #symptomsOf(suspects: readonly Suspect[]): Promise<readonly Symptom[]> {
+  async #symptomsOf(scannedLogs: readonly ScannedLog[]): Promise<readonly Symptom[]> {
     const { engine } = this.#context;
     const { state, store, shards } = engine;
-    const isEntered = (log: Suspect): boolean => shards.isEntered(shardOfRow('checkpoint', log, store.shards));
-    const owned = suspects.filter((suspect) => engine.owns('checkpoint', suspect) && isEntered(suspect));
+    const isEntered = (log: ScannedLog): boolean => shards.isEntered(shardOfRow('checkpoint', log, store.shards));
+    const owned = scannedLogs.filter((scanned) => engine.owns('checkpoint', scanned) && isEntered(scanned));
     const ofIndexes = await indexSymptoms(engine, owned, (shard) => this.#jobs.timerReader.has(String(shard)));
     // The feeder learns of a prefix's new settings only after their commit, so it may look faulty until then.
     const symptoms = ofIndexes.filter(({ topic }) => !engine.topicScan.isRescheduling(topic));
@@ -112,17 +115,17 @@ export class Rescuer {
     const toLoad = new Set(suspicious.map(({ topic }) => topic));
     for (const { topic } of symptoms) toLoad.delete(topic);
     await withTopics(engine, [...toLoad], () => {});
-    for (const suspect of owned) {
+    for (const scanned of owned) {
       // Skips the checks while services are expected to lag: the store is down, or a prefix's settings are changing.
-      if (engine.commits.isLate || engine.topicScan.isRescheduling(suspect.topic)) continue;
-      if (suspect.hidden) symptoms.push(...(await this.#hiddenSymptoms(suspect.hidden)));
-      const log = state.topics.get(suspect.topic)?.find(suspect.tier);
+      if (engine.commits.isLate || engine.topicScan.isRescheduling(scanned.topic)) continue;
+      if (scanned.hidden) symptoms.push(...(await this.#hiddenSymptoms(scanned.hidden)));
+      const log = state.topics.get(scanned.topic)?.find(scanned.tier);
       if (log === undefined || !log.topic.isServed) continue;
       symptoms.push(...this.#timerSymptoms(log.topic), ...this.#wakeUpSymptoms(log), ...this.#retrySymptoms(log));
       symptoms.push(...this.#purgeSymptoms(log.topic));
-      if (suspect.isCursorStuck) symptoms.push(...(await this.#cursorSymptoms(log).catch(noneIfDamaged)));
-      if (suspect.stalledIds.length > 0)
-        symptoms.push(...(await this.#taskSymptoms(log, suspect.stalledIds).catch(noneIfDamaged)));
+      if (scanned.isCursorStuck) symptoms.push(...(await this.#cursorSymptoms(log).catch(noneIfDamaged)));
+      if (scanned.stalledIds.length > 0)
+        symptoms.push(...(await this.#taskSymptoms(log, scanned.stalledIds).catch(noneIfDamaged)));
     }
     return symptoms;
   }

@@ -12,7 +12,7 @@ const scanner = { intervalMs: 20_000 };
 test.each([
   ['a dead letter', { dead: true }],
   ['a retry in another log', { delayMs: 3_600_000 }],
-])('a pass does not suspect an evicted topic that waits for %s', async (_cause, nack) => {
+])('a pass finds no fault in an evicted topic that waits for %s', async (_cause, nack) => {
   const { server, queue } = await started({ ...NO_ROOM, scanner });
   await fill(queue, ['t/0'], 1, { priority: 9 });
   await queue.configure('t/*', { ordered: true, stopAtDead: true });

@@ -145,8 +145,8 @@ test('a slow warm-up after a takeover causes no repair', async () => {
   store.holdRanges();
   const entering = queue.loadShards([0]);
   await server.settle();
-  const suspect = { topic: 't', tier: DELAYED_TIER, isUnindexed: false, stalledIds: [], isCursorStuck: false };
-  const rescuing = queue.rescue([suspect]);
+  const scanned = { topic: 't', tier: DELAYED_TIER, isUnindexed: false, stalledIds: [], isCursorStuck: false };
+  const rescuing = queue.rescue([scanned]);
   await server.pass(10_000);
   store.answerRange();
   await entering;
@@ -420,8 +420,8 @@ test('a repair is shown although the walk that caused it never finishes its page
   const offer = vi.spyOn(Scheduler.prototype, 'offer').mockReturnValue();
   await queue.enqueue('t/0', { payload: 1 });
   offer.mockRestore();
-  const suspect = { topic: 't/0', tier: 5, stalledIds: [], isCursorStuck: false, isUnindexed: false };
-  await Promise.all([queue.rescue([suspect]), server.settle().then(() => server.pass(5_000))]);
+  const scanned = { topic: 't/0', tier: 5, stalledIds: [], isCursorStuck: false, isUnindexed: false };
+  await Promise.all([queue.rescue([scanned]), server.settle().then(() => server.pass(5_000))]);
   expect((await queue.cursors('t/0')).scanner).toMatchObject({ lastPass: null, repairs: { wakeUps: 1 } });
 });
 
