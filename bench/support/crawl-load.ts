@@ -38,8 +38,8 @@ export async function runCrawl({
   progress,
 }: Crawl): Promise<readonly RoundTimes[]> {
   const rounds: RoundTimes[] = [];
-  // The rounds cancel delayed tasks that are due in one to two days. One of these two tasks is due earlier, and the
-  // other later. So a listing must scan all the deleted rows between them.
+  // Adds two delayed tasks that stay, due in one day and in three. The rounds add and cancel tasks that are due between
+  // these two. So listing the two tasks must cross all the tombstones.
   await queues[0]!.enqueue(
     'recrawl',
     [DAY_MS, 3 * DAY_MS].map((delayMs) => ({ payload: PAYLOAD, delayMs })),

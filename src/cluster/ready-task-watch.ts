@@ -18,9 +18,9 @@ import { retryMs } from './triggered-job.ts';
 /** The age at which an unanswered long poll at a peer counts as lost: its wait, plus the time-out of an RPC. */
 const overdueMs = (): number => KNOBS.peerPollMs + PEER_TIMEOUT_MS;
 
-/** See `Selection.cost`. */
+/** A selection with long topic names counts as one more watch for each this many characters (`Selection.cost`). */
 const CHARACTERS_PER_WATCH = 256;
-/** One selection takes at most this share of `KNOBS.idleWatches`, so that a few of any size always fit. */
+/** Caps a selection's cost at this fraction of `KNOBS.idleWatches`, so that even a huge selection can be kept. */
 const LARGEST_SHARE = 1 / 16;
 
 type Env = Pick<Environment, 'monotonic' | 'timer' | 'random'>;
@@ -76,7 +76,8 @@ export class Watch {
   /**
    * The peer's highest tier with ready tasks. Null: it is unknown, so the caller must ask the peer.
    *
-   * A tier is known while it has recently filled a lease call, and the peer has reported no task in a higher tier.
+   * The tier is known if two things hold. The last lease call got all of its tasks from that tier. And no higher tier
+   * can have tasks: either there is none, or the long poll on the higher tiers is still pending.
    */
   get backlogTier(): number | null {
     const tier = this.#backlogTier;

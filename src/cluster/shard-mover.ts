@@ -67,7 +67,10 @@ export class ShardMover {
     for (const cancel of this.#retries) cancel();
   }
 
-  /** Takes and gives the shards that a plan lists. @returns false if the plan is empty, or must wait for a load */
+  /**
+   * Carries out a plan: takes shards over, and then gives shards to other servers.
+   * @returns false if the plan is empty, or if no shard can be given away yet because one is still loading
+   */
   async move({ take, give }: Plan): Promise<boolean> {
     const { store, leave, log } = this.#context;
     if (take.length + give.size === 0) return false;

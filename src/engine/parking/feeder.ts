@@ -124,7 +124,8 @@ export class Feeder {
   }
 
   /**
-   * Returns leasable parked topics: those that a selection names, and about `count` that its feeds have queued.
+   * Returns parked topics that a lease call with this selection can take tasks from. These are all topics that the
+   * selection lists by name, and the first `count` or so that the feeds of its prefixes have queued.
    * @throws CacheMiss
    */
   parked(selection: Selection, count: number): readonly Topic[] {
@@ -293,8 +294,8 @@ export class Feeder {
     const [waiter] = scheduler.waiters.of(topic, 1 << lane);
     if (waiter === undefined) return null;
     const isSearched = this.#searches.values().some(({ feed }) => topic.startsWith(feed.prefix));
-    // A feed's search does not wake a call that asks for the topic by name. `waiters.of` lists such calls first, so it
-    // is enough to check the first call.
+    // A running search will wake the calls that wait for its prefix, but not a call that names the topic. If such a
+    // call exists, it is `waiter`, because `waiters.of` lists those calls first.
     return !isSearched || waiter.request.names?.includes(topic) ? waiter : null;
   }
 

@@ -167,8 +167,8 @@ export class Residents {
     this.#evictFrom(spare, upTo, mayWrite, (kept) => kept < maxKept && this.isOverBudget && hasSurplus());
     this.#evictFrom(used, upTo, mayWrite, (kept) => kept < maxKept && this.#mustEvictUsed);
     this.#evictFrom(spare, upTo, mayWrite, (kept) => kept < maxKept && this.bytes > topicBytes);
-    // Stops after `KNOBS.stepRows` due topics that cannot be evicted, because a full scan after each commit would be
-    // slow. Most of them leave the group anyway once a service has done their work.
+    // Evicts topics with due work last. Gives up after `KNOBS.stepRows` topics that must stay resident, because walking
+    // the whole group after each commit would be slow.
     this.#evictFrom(due, upTo, mayWrite, (kept) => kept < KNOBS.stepRows && this.bytes > topicBytes);
     this.cache.evict();
   }

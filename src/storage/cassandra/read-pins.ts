@@ -80,9 +80,10 @@ export class ReadPins {
   }
 
   /**
-   * Whether a running read needs a written row or trim of a partition. If so, it records that for `delete`.
-   * @param missedBy the sequence number of the last read that may have missed the write. Later reads are ignored
-   * @param entry null: a trim
+   * Whether the buffer must keep a row that was just written, because a running read may have fetched its old version.
+   * If so, remembers the partition, so that `delete` can return it for eviction when the read ends.
+   * @param missedBy the sequence number of the last read that began before the write had finished
+   * @param entry the row. Null: the write was a trim of the partition
    */
   keeps(partition: Partition, table: Table, key: object, missedBy: number, entry: Entry | null): boolean {
     if (this.#scopes.size === 0) return false;

@@ -77,7 +77,10 @@ const KEEP_JOURNAL_MS = 86_400_000;
  * per start, and each poll must read them all.
  */
 const CRASH_LOOP_KEEP_MS = 600_000;
-/** How long the journal of a dead server without shards stays open. Until then, new servers first presume it alive. */
+/**
+ * How long after its last commit `cleanUp` closes the journal of a dead server that owns no shard. While the journal is
+ * open, each new server must wait for missed heartbeats to learn that this server is dead.
+ */
 const KEEP_OPEN_MS = 600_000;
 
 export class ShardTable {
