@@ -8,7 +8,6 @@ import type { DelayedRow, Task, TaskRow } from '../../storage/tables.ts';
 import { Expiries } from './expiries.ts';
 import { assertTransition, invariant } from './invariants.ts';
 import { OpenTasks } from './open-tasks.ts';
-import { addToCount } from './prefixes.ts';
 import type { CheckpointDraft, State } from './state.ts';
 import { blockOf } from './steps.ts';
 import { dueTime, isOpen, isPurged, isSettled, isUntouched, stepBytes, taskBytes } from './task-row.ts';
@@ -92,7 +91,7 @@ export const purgedCountOf = (row: TaskRow) => PURGED_COUNTS[countNameOf(row)];
 
 function count(draft: CheckpointDraft, topic: Topic, row: TaskRow, by: 1 | -1): void {
   if (isSettled(row)) return;
-  addToCount(draft, countNameOf(row), by);
+  draft[countNameOf(row)] += by;
   if (row.status === 'ready') draft.bytes += by * taskBytes(row);
   if (isPurged(topic, row)) draft[purgedCountOf(row)] += by;
 }

@@ -55,16 +55,6 @@ export function sumOfShards(parts: readonly (Sums | null | undefined)[]): Sums {
   };
 }
 
-/** A faster `counts[name] += amount`. With a variable name, V8 would search for the property on each call. */
-export function addToCount<N extends keyof Sums>(counts: Record<N, number>, name: N, amount: number): void {
-  const all = counts as Record<keyof Sums, number>;
-  if (name === 'ready') all.ready += amount;
-  else if (name === 'leased') all.leased += amount;
-  else if (name === 'delayed') all.delayed += amount;
-  else if (name === 'dead') all.dead += amount;
-  else all.topics += amount;
-}
-
 /** One prefix within one shard. */
 export class Prefix {
   readonly table = 'prefixCount';
@@ -158,7 +148,7 @@ export class Prefix {
 
   /** Adds to a sum of this prefix and of all shorter ones. Call it only on the result of `State.editPrefixes`. */
   add(name: keyof Sums, amount: number): void {
-    addToCount(this, name, amount);
+    (this as Record<keyof Sums, number>)[name] += amount;
     this.parent?.add(name, amount);
   }
 
