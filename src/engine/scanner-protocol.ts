@@ -1,7 +1,6 @@
 /**
  * The messages between the two halves of the completion scanner. The scanner reads all checkpoints, and reports each
- * active log to its owner. The owner's rescuer looks for symptoms in that log, repairs them, and counts the
- * repairs.
+ * active log to its owner. The owner's rescuer looks for symptoms in that log, repairs them, and counts the repairs.
  */
 import type { ScannerStatus } from '../api/types.ts';
 import type { CheckpointRow, KeyOf } from '../storage/tables.ts';

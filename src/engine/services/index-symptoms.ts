@@ -86,8 +86,8 @@ interface StoredLog {
 }
 
 /**
- * Reads the active checkpoints of scanned logs, each with the settings that its topic inherits from prefixes. To save reads,
- * it fetches a topic's own settings and its other checkpoints only if the log looks faulty without them.
+ * Reads the active checkpoints of scanned logs, each with the settings that its topic inherits from prefixes.
+ * To save reads, it fetches a topic's own settings and its other checkpoints only if the log looks faulty without them.
  */
 async function readLogs(engine: Engine, keys: readonly ScannedLog[]): Promise<readonly StoredLog[]> {
   const { state, store } = engine;

@@ -57,7 +57,7 @@ export class Rescuer {
   }
 
   /**
-   * Examines the logs in `scannedLogs` that this server owns, and repairs their faults. It also checks `#systemTimers`.
+   * Examines the scanned logs that this server owns, and repairs their faults. It also checks `#systemTimers`.
    * @param schedules the names of overdue schedules
    */
   async rescue(scannedLogs: readonly ScannedLog[], schedules: readonly string[] = []): Promise<void> {
