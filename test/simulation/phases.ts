@@ -288,9 +288,11 @@ export class Phases {
 
   /** Checks that the schedule makes up for its missed firings in time, and then deletes all schedules. */
   async #checkSchedules(keeper: ScheduleKeeper): Promise<void> {
-    const { loop, scenario } = this.#world;
+    const { loop, scenario, servers } = this.#world;
     const ms = scenario.keyspaceFaults.includes('link') ? CAUGHT_UP_AFTER_CUT_MS : CAUGHT_UP_MS;
-    if (!(await loop.within(this.#withClockError(ms), keeper.untilCaughtUp())))
+    // Uses the deployment's clock. A single server cannot know the true time, and jumps can put it far from that.
+    const due = this.#deployment.clockOf(servers.running[0]!.process);
+    if (!(await loop.within(this.#withClockError(ms), keeper.untilCaughtUp(due))))
       this.violations.push('liveness: the schedule has not caught up');
     if (!(await loop.within(CALL_TIMEOUT_MS, keeper.delete())))
       this.violations.push('liveness: the schedule could not be deleted');

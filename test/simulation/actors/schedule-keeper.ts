@@ -43,10 +43,9 @@ export class ScheduleKeeper extends Client<World> {
     }
   }
 
-  /** Waits until all due firings have happened. Runs after faults have stopped. */
-  async untilCaughtUp(): Promise<void> {
+  /** Waits until all firings up to the time `due` have happened. Runs after faults have stopped. */
+  async untilCaughtUp(due: number): Promise<void> {
     const { name } = this.#plan;
-    const due = this.world.servers.clock;
     for (;;) {
       const answer = await this.call('schedule', { name }, (queue) => queue.schedule(name));
       if (answer.kind === 'ok' && answer.value.nextAt! > due) return;
