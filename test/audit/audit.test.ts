@@ -70,6 +70,7 @@ test.each([
     {},
   ],
   ['a payload', "UPDATE task SET payload = '{' WHERE id = 3", { 'damaged-task': [1, 0] }, { 'damaged-task': [1, 0] }],
+  ['a number, which is JSON', 'UPDATE task SET payload = 12345 WHERE id = 3', { 'wrong-count': [1, 1] }, {}],
   ['a cursor of delayed tasks', 'UPDATE checkpoint SET trimmed = 1 WHERE tier = 11', { 'cursor-order': [1, 1] }, {}],
   ['a negative cursor', 'UPDATE checkpoint SET trimmed = -1 WHERE tier = 5', { 'cursor-order': [1, 1] }, {}],
   ['a chunk', 'DELETE FROM chunk WHERE number = 1', { 'missing-content': [1, 0] }, { 'missing-content': [1, 0] }],

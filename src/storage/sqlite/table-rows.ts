@@ -6,7 +6,7 @@ import type { Database, Statement } from 'better-sqlite3';
 import { LRUCache } from 'lru-cache';
 import { COLUMNS, type Columns, type Value } from '../row-accessors.ts';
 import { StoreDamagedError } from '../store.ts';
-import { type Rows, TABLES, type Table } from '../tables.ts';
+import { type Column, type Rows, TABLES, type Table } from '../tables.ts';
 import { sqlName } from './file-format.ts';
 
 type Row = Record<string, Value> & { readonly version: number; readonly keepUntil?: number | null };
@@ -59,6 +59,8 @@ export class TableRows<T extends Table> {
   readonly #table: T;
   readonly #columns: Columns<T>;
   readonly #key: readonly string[];
+  /** The positions of the content columns among all columns. */
+  readonly #contentIndexes: readonly number[];
   readonly #delete: Statement;
   readonly #find: Statement;
   /** The statement for range reads. Null: rows of this table are not read in ranges. */
@@ -76,9 +78,12 @@ export class TableRows<T extends Table> {
   constructor(db: Database, table: T) {
     this.#db = db;
     this.#table = table;
-    const { key, within } = TABLES[table];
+    const { key, within, columns } = TABLES[table];
     this.#columns = COLUMNS[table];
     this.#key = key;
+    this.#contentIndexes = Object.values<Column>(columns).flatMap(([type], at) =>
+      type.startsWith('content') ? at : [],
+    );
     const isKey = this.#isKey();
     const parts = key.map(sqlName);
     const select = this.#select();
@@ -94,7 +99,7 @@ export class TableRows<T extends Table> {
 
   find(key: object): Rows[T] | null {
     const row = this.#find.get(this.#keyOf(key));
-    return row === undefined ? null : this.#toRow(row as readonly Value[]);
+    return row === undefined ? null : this.#toRow(row as Value[]);
   }
 
   from(key: object, limit: number): readonly Rows[T][] {
@@ -268,12 +273,13 @@ export class TableRows<T extends Table> {
   }
 
   #toRows(found: readonly unknown[]): readonly Rows[T][] {
-    return found.map((values) => this.#toRow(values as readonly Value[]));
+    return found.map((values) => this.#toRow(values as Value[]));
   }
 
   /** Builds a row from an array of values. better-sqlite3 takes three times as long to build objects. */
-  #toRow(values: readonly Value[]): Rows[T] {
-    return this.#columns.rowOf(values.some((value) => value instanceof Buffer) ? values.map(withoutBuffer) : values);
+  #toRow(values: Value[]): Rows[T] {
+    for (const index of this.#contentIndexes) values[index] = contentOf(values[index]!);
+    return this.#columns.rowOf(values);
   }
 }
 
@@ -282,6 +288,11 @@ const inOrder = (parts: readonly string[]): string => `ORDER BY ${parts.join(', 
 const keyComparison = (parts: readonly string[], operator: string): string =>
   `(${parts.join(', ')}) ${operator} (${parts.map(() => '?').join(', ')})`;
 
-/** Converts a Buffer from better-sqlite3 to the plain Uint8Array that callers expect. */
-const withoutBuffer = (value: Value): Value =>
-  value instanceof Buffer ? new Uint8Array(value.buffer, value.byteOffset, value.byteLength) : value;
+/**
+ * Converts a value of a content column to JSON text or a plain Uint8Array. The column's SQL type is ANY, so SQLite also
+ * accepts a number there.
+ */
+function contentOf(value: Value): Value {
+  if (typeof value === 'number') return String(value);
+  return value instanceof Buffer ? new Uint8Array(value.buffer, value.byteOffset, value.byteLength) : value;
+}
