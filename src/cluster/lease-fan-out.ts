@@ -159,11 +159,11 @@ export class LeaseFanOut {
     const key = isPrefetchOnly(request) ? `${selection.key} ahead` : selection.key;
     for (;;) {
       const [{ isHere, others }, changes] = [this.#sourcesOf(request), this.#changes];
-      // The long poll at a peer can report a new task late. So a call asks all peers directly before it returns empty.
-      // It skips this step in two cases:
-      // - The call waits long enough to get a late report.
-      // - The worker's long poll follows this call (`precedesWait`), and will get the report. This needs several
-      //   owners, because only then do the polls at peers stay open between calls.
+      // A watch can report a peer's new task late. So a call asks all peers directly before it returns empty. It trusts
+      // the watches instead if a late report would still reach the worker:
+      // - This call waits long enough.
+      // - Or a waiting call follows this one (`precedesWait`), and the watches stay open in between. They do so only if
+      //   the selected topics have more than one owner.
       const trustsReports = waitMs >= TRUSTED_WAIT_MS || (precedesWait && countOf({ isHere, others }) > 1);
       const asksAll = !trustsReports && this.#env.monotonic() - startedAt >= waitMs;
       const asked = asksAll ? others : others.map((source) => unlessQuiet(source, selection.watchAt(source)));

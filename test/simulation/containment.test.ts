@@ -138,7 +138,7 @@ test.each([0, 600, 1_200, 1_800])(
 
 test('a dead server stays dead, although its journal was unreadable for a moment', () =>
   inCluster({ ...CLUSTER, shards: 2, servers: 3, restartMs: DAY_MS }, async ({ loop, data, running }) => {
-    // No failover closes the journal of a server without shards.
+    // Kills a server without shards, because its journal stays open. A closed journal would prove the death by itself.
     const idle = running.find(({ queue }) => queue.status().shards.owned === 0)!;
     const { queue } = running.find((other) => other !== idle)!;
     const { name } = (await queue.servers()).find(({ shards }) => shards.length === 0)!;

@@ -168,7 +168,7 @@ export class TimerReader {
     return timers !== undefined && timerAt < loadedUpTo(timers);
   }
 
-  /** Whether the reader has passed timers of a shard whose topics are not loaded yet, and will return to them. */
+  /** Whether the reader has skipped some timers of a shard without loading their topics, and will retry them. */
   willRetry(shard: number): boolean {
     const timers = this.#shards.get(shard);
     if (timers === undefined || !hasSkipped(timers)) return false;

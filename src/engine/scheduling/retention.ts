@@ -175,8 +175,8 @@ export class Retention {
     const isNeeded =
       log.completionCursor > log.trimmed || this.#hasSegmentsBetweenCursors(log) || this.#lacksSegmentOf(log, mark, id);
     if (!isNeeded) return marks;
-    // If memory is tight, a topic with leases gets no additional mark, because it cannot be evicted (Q10). Instead, the
-    // new mark replaces the last one, so some tasks are deleted later. The first mark is never replaced.
+    // Each mark takes memory, and a topic with leases cannot be evicted to free it (Q10). So if memory is tight, the
+    // new mark replaces the last one, which only delays some deletions. The first mark is never replaced.
     const mustNotGrow = marks.length > 1 && log.topic.hasLeases && this.#isTightOnLeases();
     return mustNotGrow ? marks.with(-1, { ...mark, kept: last!.kept }) : marks.concat(mark);
   }

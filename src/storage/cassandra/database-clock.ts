@@ -126,8 +126,8 @@ export class DatabaseClock {
   async measure(): Promise<void> {
     const readings = await this.#read();
     if (readings.length === 0) throw new StoreUnavailableError('no node of the database is up');
-    // Clamps the known offset to each reading's bounds: `theirs - answeredAt` and `theirs - sentAt`. The first
-    // measurement takes the lower bound, because `now` can jump forward, but not back.
+    // A node's true offset is at least `theirs - answeredAt`, and at most `theirs - sentAt`. Clamps the known offset to
+    // that range. The first measurement takes the minimum, because `now` may later jump forward, but not back.
     const known = this.#offset ?? Number.NEGATIVE_INFINITY;
     const offsets = readings
       .map(({ theirs, sentAt, answeredAt }) => Math.max(theirs - answeredAt, Math.min(known, theirs - sentAt)))

@@ -380,8 +380,8 @@ export class ShardTable {
       const { owner = null, since = null } = stored.get(shard) ?? {};
       return { shard, owner, since } as Shard;
     });
-    // Caches the rows only if they show all of the marker's change. A replica can have the marker before the other rows
-    // of its batch, because a poll repairs only the marker (Cassandra's read repair).
+    // Caches the rows only if this read has seen the whole last batch. The marker has the number of its rows.
+    // A replica can have the marker without those rows, because a poll reads, and so repairs, only the marker.
     const marker = stored.get(MARKER.shard);
     const isCurrent =
       marker !== undefined && shards.filter(({ since }) => since === marker.since).length === marker.changed;
