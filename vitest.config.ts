@@ -16,7 +16,7 @@ const THOROUGH = [
   'test/{outbox,ingest,ingest/conformance}/postgres.test.ts',
   'test/{simulation/simulate,simulation/memory-floor,simulation/containment,ingest/simulation/simulation,engine/reference}.test.ts',
   'test/{storage/sqlite/journal,http/exhaustion,http/confinement}.test.ts',
-  'test/{cluster/forwarding,cluster/partial-outage,cassandra/commit-size,copy/copy}.test.ts',
+  'test/{cluster/forwarding,cluster/partial-outage,cassandra/commit-size,cassandra/lost-cells,copy/copy}.test.ts',
   'test/{engine/parking,engine/step-bytes,queue/selections,testing/test-queue}.test.ts',
   'test/{crawler/links,ingest/formats,ingest/failures,outbox/sqlite,engine/scanner/sqlite}.test.ts',
   'test/{engine/command-sequences,engine/damaged-column,queue/intervals,queue/topic-lists}.test.ts',

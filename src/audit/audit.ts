@@ -59,8 +59,8 @@ export async function auditStore(store: AuditableStore, options: AuditOptions = 
 }
 
 async function checkSchedule(audit: Audit, before: Rows['schedule']): Promise<void> {
-  const { name, topic, pattern, timeZone, createdAt } = before;
-  if (createdAt === null) {
+  const { name, topic, pattern, timeZone, createdAt, payload } = before;
+  if (createdAt === null || payload === null) {
     audit.report('partial-row', { key: name }, 'a repair deletes the schedule; then set it again', null);
     return audit.repair({ table: 'schedule', before, after: null });
   }

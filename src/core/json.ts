@@ -143,6 +143,15 @@ function faultOfObject(value: object): Fault | null {
 /** A payload as the store has it: JSON text or bytes. */
 export type Payload = string | Uint8Array;
 
+/** Parses JSON from a store, which may be damaged. Null: the text is not JSON. */
+export function parseStored(text: string): unknown {
+  try {
+    return JSON.parse(text);
+  } catch {
+    return null;
+  }
+}
+
 /** V8 stores a string with one byte per character, unless a character lies beyond Latin-1. Then all take two. */
 const TWO_BYTE = /[\u0100-\uffff]/;
 /** Up to this length, `heapBytesOf` assumes one byte per character. A row's fixed overhead covers the difference. */

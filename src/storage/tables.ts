@@ -327,7 +327,8 @@ export type Table = keyof typeof DEFINITIONS;
 type FieldsOf<C extends Readonly<Record<string, Column>>> = { readonly [N in keyof C]: Values[C[N][0]] };
 type RowOf<T extends Table> = FieldsOf<(typeof DEFINITIONS)[T]['columns']>;
 
-export type TaskStatus = 'ready' | 'leased' | 'moved' | 'done' | 'expired' | 'cancelled';
+const TASK_STATUSES = ['ready', 'leased', 'moved', 'done', 'expired', 'cancelled'] as const;
+export type TaskStatus = (typeof TASK_STATUSES)[number];
 
 /** The columns that the tables `task` and `delayed` share. */
 export interface Task extends Omit<RowOf<'delayed'>, 'dueAt'> {
@@ -402,10 +403,14 @@ export const contentRef = (value: Content): string => `#${contentBytes(value)}+$
 export const isContentRef = (content: Content | null): boolean =>
   typeof content === 'string' && content.startsWith('#');
 
-/** Whether a task's row has only the columns of an update, because Cassandra has lost its first write. */
-export const isFragment = (row: Task): boolean => row.enqueuedAt === null;
+/**
+ * Whether a row has lost a column without which it is no task. On Cassandra, a row whose first write was lost has only
+ * the columns of later updates.
+ */
+export const isFragment = ({ enqueuedAt, uid, status }: Task): boolean =>
+  enqueuedAt === null || uid === '' || !TASK_STATUSES.includes(status);
 
-/** The placeholder for a large value that cannot be read because a chunk is missing. It is not valid JSON. */
+/** The placeholder for a value whose cell, or one of whose chunks, is missing. It is not valid JSON. */
 export const LOST_CONTENT = '@lost';
 
 /** The size in bytes of a value, or of the value behind a reference. Text counts as UTF-8. */

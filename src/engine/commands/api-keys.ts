@@ -2,6 +2,7 @@
 
 import type { KeyStore, KeysChange, StoredKeys } from '../../api/keys.ts';
 import type { KeyRow } from '../../core/api-key.ts';
+import { parseStored } from '../../core/json.ts';
 import { pagesOf, type Store } from '../../storage/store.ts';
 import type { Engine } from '../engine.ts';
 import { toQueueError } from '../store-errors.ts';
@@ -12,13 +13,27 @@ export const KEYS_VERSION = { id: '' };
 const withApiErrors = <T>(call: () => Promise<T>): Promise<T> =>
   call().catch((error: unknown) => Promise.reject(toQueueError(error)));
 
+/**
+ * Stands for a key whose row is damaged. No secret has its hash, so it admits no caller, and all other keys still work.
+ * It is not revoked, because a server without valid keys may admit all callers.
+ */
+const DAMAGED_KEY: Omit<KeyRow, 'id'> = {
+  ...{ name: 'damaged', description: 'The stored key is unreadable. Revoke it, and create a new one.' },
+  ...{ roles: [], prefixes: null, rate: null, createdAt: 0, expiresAt: null, revokedAt: null, hash: '0'.repeat(64) },
+};
+
+function parseKey(id: string, value: string): KeyRow {
+  const key = parseStored(value) as KeyRow | null;
+  return key?.id === id && /^[0-9a-f]{64}$/.test(key.hash) && Array.isArray(key.roles) ? key : { ...DAMAGED_KEY, id };
+}
+
 export async function keysIn(
   store: Pick<Store, 'readPage' | 'shards'>,
   afterPage?: () => Promise<unknown>,
 ): Promise<readonly KeyRow[]> {
   const keys: KeyRow[] = [];
   for await (const page of pagesOf(store, 'apiKey')) {
-    for (const { id, value } of page) if (id !== KEYS_VERSION.id) keys.push(JSON.parse(value) as KeyRow);
+    for (const { id, value } of page) if (id !== KEYS_VERSION.id) keys.push(parseKey(id, value));
     await afterPage?.();
   }
   return keys;

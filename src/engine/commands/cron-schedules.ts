@@ -25,7 +25,7 @@ import { nullIf, QueueError } from '../../core/errors.ts';
 import { halvesOf } from '../../core/halves.ts';
 import { JsonText } from '../../core/json.ts';
 import { KNOBS } from '../../core/knobs.ts';
-import { checkTopic, compareNames } from '../../core/names.ts';
+import { checkTopic, compareNames, isTopic } from '../../core/names.ts';
 import { optionalInteger } from '../../core/numbers.ts';
 import {
   dueFirings,
@@ -41,7 +41,7 @@ import {
   stateOf,
 } from '../../core/schedule.ts';
 import type { TopicSettings } from '../../core/settings.ts';
-import { type Page, type PageRow, pagesOf } from '../../storage/store.ts';
+import { type Page, type PageRow, pagesOf, StoreDamagedError } from '../../storage/store.ts';
 import type { KeyOf } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
 import type { SizedKey } from '../state/cache-miss.ts';
@@ -56,6 +56,18 @@ const NEXT = 3;
 /** The pause before a schedule tries again to enqueue into a full store or topic. */
 const RETRY_MS = 5_000;
 const MAY_HAVE_ROOM = 'the topic is full, but its tasks may have expired while the schedule was late; will retry';
+
+class UnreadableScheduleError extends StoreDamagedError {}
+
+/** Whether a stored schedule has its payload, and a valid topic, pattern and time zone. Otherwise its row is damaged. */
+function isReadable({ topic, payload, pattern, timeZone }: ScheduleRow): boolean {
+  try {
+    timetableOf(pattern, timeZone);
+    return isTopic(topic) && payload !== null;
+  } catch {
+    return false;
+  }
+}
 
 export async function setSchedule(
   engine: Engine,
@@ -79,27 +91,36 @@ export async function setSchedule(
   nextFirings(given, env.now());
   const seenAt = optionalInteger(input.ifUpdatedAt, '/ifUpdatedAt', 0, Number.MAX_SAFE_INTEGER);
   const change = (): ScheduleRow => {
-    const before = state.get('schedule', { name });
+    const stored = state.get('schedule', { name });
+    // Replaces a damaged schedule as if it were new.
+    const before = stored !== null && isReadable(stored) ? stored : null;
     // Keeps the stored `paused` unless the caller sets it. So a deployment that sets its schedules again does not undo
     // an operator's pause.
-    const definition = input.paused === undefined && before !== null ? { ...given, paused: before.paused } : given;
+    const definition = input.paused === undefined && stored !== null ? { ...given, paused: stored.paused } : given;
     if (before !== null && isSame(before, definition)) return before;
     // Checks that the memory has room for the schedule's timer. A paused schedule has none, so a resume is checked too.
     if (before === null || (before.paused && !definition.paused)) engine.memory.checkRoom('new schedules');
-    if (seenAt !== null && before === null) throw scheduleNotFound(name);
-    if (seenAt !== null && before?.updatedAt !== seenAt)
+    if (seenAt !== null && stored === null) throw scheduleNotFound(name);
+    if (seenAt !== null && stored?.updatedAt !== seenAt)
       throw new QueueError('settings-conflict', 'Another call has changed the schedule meanwhile. Try again.');
     const grows = before === null || contentBytesOf(definition) > contentBytesOf(before);
     if (grows && engine.store.isFull()) throw new QueueError('store-full');
-    const after = { name, ...definition, ...stateAfterChange(engine, definition, before) };
-    state.put('schedule', before, after);
+    const after = {
+      name,
+      ...definition,
+      ...stateAfterChange(engine, definition, before),
+      version: (stored?.version ?? 0) + 1,
+    };
+    state.put('schedule', stored, after);
     // Sets the timer without waiting for the commit. If this call times out, the commit may still store the schedule.
     state.undo.afterDecision(() => setTimer(engine, after));
     return after;
   };
   const row = await engine.scheduleLocks.run(name, async () => {
     // Enqueues due firings first, so that they still use the old definition.
-    await fireLocked(engine, name, log);
+    await fireLocked(engine, name, log).catch((error: unknown) => {
+      if (!(error instanceof UnreadableScheduleError)) throw error;
+    });
     return engine.execute(change);
   });
   return infoOf(engine, row);
@@ -255,6 +276,7 @@ function reasonToRetry(
  */
 function withDueFirings(row: ScheduleRow | null, now: number) {
   if (row === null || row.paused) return null;
+  if (!isReadable(row)) throw new UnreadableScheduleError(`the schedule ${row.name} is damaged; set it again`);
   const timetable = timetableOf(row.pattern, row.timeZone);
   const progress = { ...row, firedUpTo: firesAfter(row, now) };
   return { row, due: dueFirings(progress, timetable, now, Math.ceil(KNOBS.stepBytes / firingBytes(row))) };
@@ -328,12 +350,12 @@ function stateAfterChange(
   { env }: Engine,
   { topic, pattern, timeZone, paused }: ScheduleDefinition,
   row: ScheduleRow | null,
-): ScheduleState {
+): Omit<ScheduleState, 'version'> {
   const now = env.now();
   const timetable = timetableOf(pattern, timeZone);
   if (row === null) {
     return {
-      ...{ incarnation: env.ulid(now), version: 1, createdAt: now, updatedAt: now },
+      ...{ incarnation: env.ulid(now), createdAt: now, updatedAt: now },
       ...{ firedUpTo: now, nextAt: paused ? null : timetable.next(now), lastFiredFor: null, lastTasks: '' },
       ...{ fired: 0, missed: 0, refusal: null },
     };
@@ -348,7 +370,7 @@ function stateAfterChange(
   const skipped = row.refusal === null || (keepsTimes && !paused) ? undefined : withDueFirings(row, now)?.due;
   const missed = row.missed + (skipped === undefined ? 0 : skipped.missed + skipped.times.length);
   const changes = { updatedAt: now, firedUpTo, nextAt, lastTasks, missed, refusal: null };
-  return { ...stateOf(row), ...changes, version: row.version + 1 };
+  return { ...stateOf(row), ...changes };
 }
 
 /** The task of a firing. Its metadata has the name of the schedule and the time of the firing. */

@@ -18,8 +18,9 @@ import { refusal } from '../../api/enqueue-parts.ts';
 import type { EnqueueResult, Producer } from '../../api/queue.ts';
 import { ENQUEUE_TASKS, PRODUCER_ID_CHARACTERS, RECEIPT_MS } from '../../core/bounds.ts';
 import { type ErrorCode, invalid, QueueError } from '../../core/errors.ts';
-import type { Payload } from '../../core/json.ts';
+import { type Payload, parseStored } from '../../core/json.ts';
 import { integer } from '../../core/numbers.ts';
+import { StoreDamagedError } from '../../storage/store.ts';
 import type { KeyOf, ProducerRow } from '../../storage/tables.ts';
 import type { State } from '../state/state.ts';
 import { idWithMessage } from '../state/task-id.ts';
@@ -85,12 +86,15 @@ export function mergeReceipts(rows: readonly ProducerRow[]): Pick<ProducerRow, '
   return { sequence, keepUntil, value: mergedValue(entries, sequence) };
 }
 
+/** @throws StoreDamagedError */
 function parse(row: ProducerRow): Stored {
-  const value = JSON.parse(row.value) as Value;
-  return {
-    entries: byNumber('merged' in value ? value.merged : value),
-    isMerged: 'merged' in value,
-  };
+  const value = Object(parseStored(row.value)) as Value;
+  const entries = 'merged' in value ? value.merged : value;
+  if (!Array.isArray(entries) || entries.some((entry) => !Array.isArray(entry)))
+    throw new StoreDamagedError(
+      'the receipt of this producer is unreadable, so its last call may or may not be stored',
+    );
+  return { entries: byNumber(entries), isMerged: 'merged' in value };
 }
 
 const byNumber = (entries: readonly Entry[]): Map<number, Entry> => new Map(entries.map((entry) => [entry[0], entry]));

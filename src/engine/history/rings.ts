@@ -4,6 +4,7 @@
  * a fixed size, and needs no deletes.
  */
 import type { HistorySpan, ScopeEvents, TopicCounts } from '../../api/queue.ts';
+import { parseStored } from '../../core/json.ts';
 import type { HistoryRow, KeyOf } from '../../storage/tables.ts';
 import { INTERVAL_MS } from './activity.ts';
 
@@ -47,4 +48,8 @@ export interface Sample extends ScopeEvents {
   readonly followsOutage?: true;
 }
 
-export const samplesOf = ({ value }: HistoryRow): readonly Sample[] => JSON.parse(value) as Sample[];
+/** Parses the samples of a row. A damaged row has none, so that it cannot stop the charts or the history recorder. */
+export function samplesOf({ value }: HistoryRow): readonly Sample[] {
+  const samples = parseStored(value);
+  return Array.isArray(samples) ? samples.filter((sample) => sample?.counts) : [];
+}

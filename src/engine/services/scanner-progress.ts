@@ -2,7 +2,9 @@
  * The table `scanner` has one row for each shard. The row stores the completion scanner's position in one *slice*: the
  * part of the checkpoint table that the shard's owner scans. It also counts the repairs by the shard's owners.
  */
+
 import type { ScannerStatus } from '../../api/types.ts';
+import { parseStored } from '../../core/json.ts';
 import type { ScannerRow } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
 import { NO_REPAIRS, type Repairs, sumOfRepairs } from '../scanner-protocol.ts';
@@ -16,12 +18,8 @@ const slicesOf = ({ store }: Engine) => Array.from({ length: store.shards }, (_,
 
 /** Parses a `scanner` row's repair counts. Unreadable counts restart at 0, so that they cannot stop the scanner. */
 function repairsOf({ repairs }: ScannerRow): Repairs {
-  try {
-    const counts = Object.entries(JSON.parse(repairs)).filter(([, count]) => Number.isSafeInteger(count));
-    return { ...NO_REPAIRS, ...Object.fromEntries(counts) };
-  } catch {
-    return NO_REPAIRS;
-  }
+  const counts = Object.entries(parseStored(repairs) ?? {}).filter(([, count]) => Number.isSafeInteger(count));
+  return { ...NO_REPAIRS, ...Object.fromEntries(counts) };
 }
 
 /** Returns the `scanner` rows of this server's shards. For a shard without a stored row, returns one with version 0. */

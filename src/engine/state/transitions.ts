@@ -228,7 +228,7 @@ export function pointersOf(state: State, { topic, uid, messageId, taskId }: AnyT
   return [...own, ...state.all('message', [{ topic, key: uidKey(uid) }])];
 }
 
-export const isByUid = ({ key, uid }: MessageRow): boolean => key === uidKey(uid);
+export const isByUid = ({ key }: MessageRow): boolean => key.startsWith(uidKey(''));
 
 /** Creates the `message` row that finds a task by its uid. */
 export function pointByUid(state: State, task: AnyTask, settledAt: number | null): void {

@@ -160,11 +160,14 @@ export function contentOf(text: string): Content {
   return new Uint8Array(bytes);
 }
 
-/** Converts the cells of a read to the engine's row type (`tables.ts`). */
+/**
+ * Converts the cells of a read to the engine's row type (`tables.ts`). Cassandra has no NOT NULL, so any cell can be
+ * lost. A lost text becomes an empty one, so that a lost and a garbled text are the same kind of damage.
+ */
 export function rowOf(table: Table, cells: Cells): Row {
   const row: Record<string, unknown> = {};
   for (const column in columnsOf(table)) {
-    const value = cells[column] ?? null;
+    const value = cells[column] ?? (columnsOf(table)[column]![0] === 'text' ? '' : null);
     row[column] = value !== null && isContent(table, column) ? contentOf(value as string) : value;
   }
   return row as unknown as Row;

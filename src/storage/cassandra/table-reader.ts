@@ -110,7 +110,7 @@ export class TableReader {
    */
   checkContent(table: Table, row: Row): Row {
     if (!hasParts(table) || this.toleratesLostContent) return row;
-    if (isFragment(row as Task)) throw new StoreDamagedError('the first write of a task is missing');
+    if (isFragment(row as Task)) throw new StoreDamagedError('a task has lost its first write, its uid or its status');
     const lost = CONTENTS.find((column) => (row as Task)[column] === LOST_CONTENT);
     if (lost !== undefined) throw new StoreDamagedError(`the ${lost} of task ${(row as Task).uid} is missing`);
     return row;
@@ -299,6 +299,8 @@ function assemble(table: Table, found: readonly Cells[]): readonly Row[] {
   return found.flatMap((row) => {
     if (row.part !== '' || isPlaceholder(row)) return [];
     const whole = { ...row };
+    // A read of `HEAD_COLUMNS` leaves the payload undefined. Null means that its cell is lost.
+    if (row.payload === null) whole.payload = LOST_CONTENT;
     for (const column of CONTENTS) {
       const text = row[column];
       if (!isReference(text)) continue;

@@ -528,8 +528,8 @@ export const MUTANTS: readonly Mutant[] = [
   one(
     'change-before-firing',
     'a change of a schedule does not enqueue its due firings first',
-    'await fireLocked(engine, name, log); return engine.execute(change);',
-    'return engine.execute(change);',
+    'await fireLocked(engine, name, log).catch(',
+    'await Promise.resolve().catch(',
     { test: 'test/queue/schedules.test.ts' },
   ),
   one(
