@@ -6,7 +6,7 @@
 import type { Command } from 'commander';
 import { invoke, OPERATIONS } from '../api/operations/index.ts';
 import { takesOptions } from '../api/operations/operation.ts';
-import { CLIENT_OPERATIONS, type ClientOperation } from '../client/operations.ts';
+import { CLIENT_OPERATIONS, type ClientOperation } from '../client/operation-methods.ts';
 import { addApiFlags, kebabCase, plain } from './api-flags.ts';
 import type { Environment } from './config/server-settings.ts';
 import { usage } from './failure.ts';

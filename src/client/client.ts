@@ -16,7 +16,7 @@ import { HttpQueue } from './http-queue.ts';
 import { checkKey, keyFromEnvironment } from './key.ts';
 import type { Drainable, Parent, TwoPhase } from './lifecycle.ts';
 import { LongPollPool } from './long-poll-pool.ts';
-import { ClientBase, Operations } from './operations.ts';
+import { ClientBase, Operations } from './operation-methods.ts';
 import { PublishBatcher } from './publish-batcher.ts';
 import { Publisher, type ResultOptions } from './publisher.ts';
 import { standbysOf } from './standby.ts';

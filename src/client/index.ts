@@ -3,11 +3,11 @@ export { describeFailure } from '../core/attempt-error.ts';
 export { ERROR_CODES, type ErrorCode, type InputIssue, QueueError } from '../core/errors.ts';
 export type { TlsCredentials, TlsSource } from '../core/tls.ts';
 export type { Duration, Rate } from '../core/units.ts';
-export { AttemptEndedError, HandlerHungError } from './attempt-errors.ts';
 export type { Backend } from './backend.ts';
 export { Client, type ClientOptions } from './client.ts';
 export type { ErrorContext } from './client-context.ts';
 export type { DrainOptions } from './drain.ts';
+export { AttemptEndedError, HandlerHungError } from './early-end-errors.ts';
 export {
   ClientClosedError,
   ClientDrainingError,

@@ -11,8 +11,8 @@
 import type { LeasedTask, SettleItem, SettleRequest } from '../api/queue.ts';
 import type { EndCause } from '../core/attempt-history.ts';
 import type { Cover } from '../core/local-leases.ts';
-import { AttemptEndedError } from './attempt-errors.ts';
 import type { Backend } from './backend.ts';
+import { AttemptEndedError } from './early-end-errors.ts';
 import { isLeaseLost } from './errors.ts';
 import { LeaseWatcher } from './lease-watcher.ts';
 import type { Standby } from './standby.ts';

@@ -2,8 +2,8 @@
 import { read } from '../core/attempt-error.ts';
 import { invalid, isInstance, textOfError } from '../core/errors.ts';
 import { processing } from '../telemetry/spans.ts';
-import { AttemptEndedError, HandlerHungError } from './attempt-errors.ts';
 import { ABORT_GRACE_MS, type Delivery, type DeliveryHost } from './delivery.ts';
+import { AttemptEndedError, HandlerHungError } from './early-end-errors.ts';
 import { isAboutContent, UnrecoverableError } from './errors.ts';
 import { type HandlerScope, inHandlerScope } from './handler-scope.ts';
 import { isError } from './nack.ts';

@@ -1,9 +1,9 @@
 import { invalid } from '../core/errors.ts';
 import { received, tracer } from '../telemetry/spans.ts';
 import { untilAborted } from './abort.ts';
-import { AttemptEndedError } from './attempt-errors.ts';
 import type { ClientContext, ErrorContext } from './client-context.ts';
 import { Delivery, type DeliveryHost } from './delivery.ts';
+import { AttemptEndedError } from './early-end-errors.ts';
 import { handled, isRefusal, isTransient, UnrecoverableError } from './errors.ts';
 import { Fetcher, type Taker } from './fetcher.ts';
 import { LeaseExtender, leadMsOf } from './lease-extender.ts';

@@ -8,7 +8,7 @@ import type { Admission, Budget } from './overload/admission.ts';
 import type { Budgets } from './overload/budgets.ts';
 import type { Connections } from './overload/connections.ts';
 import type { KeyScheduler } from './overload/key-scheduler.ts';
-import type { LongPolls } from './overload/long-polls.ts';
+import type { LongPolls } from './overload/long-poll-registry.ts';
 import type { SlowReaders } from './overload/slow-readers.ts';
 
 export type App = FastifyInstance;

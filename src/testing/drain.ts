@@ -1,6 +1,6 @@
 import type { JsonValue, LeasedTask, Queue, QueueStatus } from '../api/queue.ts';
 import { type CheckedLease, checkLease } from '../api/validate.ts';
-import { AttemptEndedError } from '../client/attempt-errors.ts';
+import { AttemptEndedError } from '../client/early-end-errors.ts';
 import { refusalOf } from '../client/errors.ts';
 import { isError, nackOf } from '../client/nack.ts';
 import type { Task } from '../client/task.ts';

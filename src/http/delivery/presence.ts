@@ -13,7 +13,7 @@ import { ABSENT_WORKERS, LEASE_MS } from '../../core/bounds.ts';
 import { isPresent, type PresentWorker } from '../../core/present-workers.ts';
 import type { TopicQueue } from '../auth/scoped-queue.ts';
 import type { Account } from '../overload/key-accounts.ts';
-import type { LongPolls } from '../overload/long-polls.ts';
+import type { LongPolls } from '../overload/long-poll-registry.ts';
 
 /** The interval of the heartbeat byte. Proxies close connections that are silent for a minute. */
 const HEARTBEAT_MS = 15_000;

@@ -7,7 +7,7 @@ import { toWire } from '../../core/wire.ts';
 import type { Budgets, MemoryPool } from './budgets.ts';
 import type { Account, SlotKind } from './key-accounts.ts';
 import type { KeyScheduler } from './key-scheduler.ts';
-import type { LongPolls } from './long-polls.ts';
+import type { LongPolls } from './long-poll-registry.ts';
 
 /**
  * The budgets that a route uses, besides memory for its answer:

@@ -6,7 +6,7 @@ import type { IncomingMessage, Server, ServerResponse } from 'node:http';
 import type { Socket } from 'node:net';
 import { dropRest } from '../errors/lingering-close.ts';
 import type { Budgets } from './budgets.ts';
-import type { LongPolls } from './long-polls.ts';
+import type { LongPolls } from './long-poll-registry.ts';
 
 /**
  * The maximum number of unanswered requests on one connection. It is low, because Node parses all of them at once, and

@@ -6,7 +6,7 @@ import type { App, RouteContext } from '../app.ts';
 import { isFromPeer } from '../auth/access.ts';
 import { refuseInTurn } from '../overload/admission.ts';
 import { readsBytes } from '../parsing/body.ts';
-import { METERED } from './operations.ts';
+import { METERED } from './operation-routes.ts';
 
 const ONLY_PEERS = 'Only other servers on the same store can use this address';
 

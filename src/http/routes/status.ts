@@ -3,7 +3,7 @@ import { Empty } from '../../api/schemas/common.ts';
 import { StatusAnswer } from '../../api/schemas/server-status.ts';
 import type { App } from '../app.ts';
 import { type StatusCache, statusText } from '../observability/status-page.ts';
-import type { LongPolls } from '../overload/long-polls.ts';
+import type { LongPolls } from '../overload/long-poll-registry.ts';
 
 /** The status page: plain text for people, JSON for programs. */
 export function statusRoute(app: App, waits: LongPolls, cache: StatusCache): void {
