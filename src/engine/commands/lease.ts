@@ -78,7 +78,7 @@ interface Call {
   expected: number;
   /** Whether the call has skipped lower tiers, because the feeder may still find parked topics in a higher tier. */
   awaitsFeeder: boolean;
-  /** Whether a topic was listed as ready, although its limits allow no lease. */
+  /** Whether a topic was listed as ready, although it may give no task (see `shareOf`). */
   hasMetBlocked: boolean;
 }
 
@@ -331,9 +331,9 @@ function shareOf(engine: Engine, call: Call, topic: Topic): Share {
   const known = call.shares.get(topic);
   if (known !== undefined) return known;
   const allowed = allowedIn(engine, topic, call.request);
-  if (allowed < 1) {
-    // The topic is listed as ready, but allows no lease: its prefix has just got a limit, or the clock was set back.
-    // `offer` removes it from the ready topics, where it would hide the topics behind it (Q8).
+  if (allowed < 1 || engine.scheduler.readyTopics.hasStaleEntry(topic)) {
+    // The topic is listed as ready, but may give no task. Its prefix has just got a limit, the clock was set back, or a
+    // bug has lost an update. `offer` corrects the ready topics, where it would hide the topics behind it (Q8).
     call.hasMetBlocked = true;
     engine.state.undo.afterDecision(() => engine.scheduler.offer(topic));
   }

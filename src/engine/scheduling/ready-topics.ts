@@ -79,6 +79,11 @@ export class ReadyTopics {
     return topic.readyTrees === treesOf(topic);
   }
 
+  /** Whether a topic is in a tree in which it does not belong, such as that of a tier without ready tasks. */
+  hasStaleEntry(topic: Topic): boolean {
+    return (topic.readyTrees & ~treesOf(topic)) !== 0;
+  }
+
   /** Removes a topic. It loses its round-robin position, unless it has used only some of its `weight` turns. */
   delete(topic: Topic): void {
     this.suspend(topic);

@@ -207,17 +207,18 @@ export class Rescuer {
 
   /**
    * Finds a lost wake-up: a topic with a leasable task is missing from the ready topics, the feeder has passed over it,
-   * or a worker still waits for it.
+   * or a worker still waits for it. Also finds the opposite: a topic without tasks is among the ready topics.
    */
   #wakeUpSymptoms(log: Log): readonly Symptom[] {
     const { topic } = log;
     const { scheduler, feeder } = this.#context.engine;
-    if (!scheduler.isLeasable(topic, null)) return [];
     const symptom = (sleeper: object | null): Symptom => ({
       ...{ kind: 'wakeUps', topic: topic.name, what: 'a wake-up', evidence: [sleeper, ...fingerprintOf(topic)] },
       // Skips the repair if the topic was evicted meanwhile. Lease calls cannot load tasks for an evicted `Topic`.
       repair: () => topic.isServed && (topic.isParked ? scheduler.admit(topic) : scheduler.offer(topic)),
     });
+    if (!topic.hasReady(null)) return scheduler.readyTopics.hasStaleEntry(topic) ? [symptom(null)] : [];
+    if (!scheduler.isLeasable(topic, null)) return [];
     const isMissed = topic.isParked
       ? feeder.hasPassedOver(topic.name, log, topic.shard)
       : !scheduler.readyTopics.has(topic);

@@ -1,6 +1,7 @@
 /** The scanner wakes a waiting call whose wake-up was lost, even if the call's topic is parked or evicted. */
 import { describe, expect, test, vi } from 'vitest';
 import { LeaseWaiters } from '../../../src/engine/scheduling/lease-waiters.ts';
+import { Scheduler } from '../../../src/engine/scheduling/scheduler.ts';
 import { inCluster } from '../../simulation/story.ts';
 import { MINUTE, NO_ROOM } from '../support/parking.ts';
 import { started } from '../support/server.ts';
@@ -38,5 +39,28 @@ describe.each(['p/t', 'p/*'])('a call waits for %s', (selector) => {
       await loop.sleep(1_000);
       expect(servers.violations.splice(0)).toEqual([expect.stringContaining('wakeUps')]);
     });
+  });
+});
+
+describe('a topic stays among the ready topics after its last task is cancelled', () => {
+  async function withStaleEntry() {
+    const { server, queue } = await started({ scanner, soon: setImmediate });
+    const { id } = await queue.enqueue('p/emptied', { payload: 1 });
+    await queue.enqueue('p/behind', { payload: 2 });
+    const offer = vi.spyOn(Scheduler.prototype, 'offer').mockReturnValue();
+    await queue.cancel('p/emptied', id!);
+    offer.mockRestore();
+    return { server, queue };
+  }
+
+  test.each(['fair', 'priority'] as const)('it hides no other topic from a lease in %s order', async (order) => {
+    const { queue } = await withStaleEntry();
+    expect(await queue.lease({ order })).toMatchObject([{ topic: 'p/behind' }]);
+  });
+
+  test('the scanner removes it, and counts one repair', async () => {
+    const { server, queue } = await withStaleEntry();
+    for (let second = 0; second < 40; second++) await server.pass(1_000);
+    expect(queue.status().repairs).toBe(1);
   });
 });
