@@ -159,11 +159,9 @@ export class LeaseFanOut {
     const key = isPrefetchOnly(request) ? `${selection.key} ahead` : selection.key;
     for (;;) {
       const [{ isHere, others }, changes] = [this.#sourcesOf(request), this.#changes];
-      // A watch can report a peer's new task late. So a call asks all peers directly before it returns empty. It trusts
-      // the watches instead if a late report would still reach the worker:
-      // - This call waits long enough.
-      // - Or a waiting call follows this one (`precedesWait`), and the watches stay open in between. They do so only if
-      //   the selected topics have more than one owner.
+      // A watch can report a peer's new task late. So a call asks all peers directly before it returns empty. That is
+      // needless if the call waits long enough for a late report, or if the worker's next call will (`precedesWait`).
+      // The second case needs several owners, because with only one, no watch stays open between two calls.
       const trustsReports = waitMs >= TRUSTED_WAIT_MS || (precedesWait && countOf({ isHere, others }) > 1);
       const asksAll = !trustsReports && this.#env.monotonic() - startedAt >= waitMs;
       const asked = asksAll ? others : others.map((source) => unlessQuiet(source, selection.watchAt(source)));

@@ -19,7 +19,7 @@ import { type ServerQueue, Servers } from './world/servers.ts';
 const VISITORS = 12;
 /** A leak grows in each round. A bounded count can rise three times in a row by chance. */
 const ROUNDS = 6;
-/** With more shards, the bounded number of rounds in the cached feeds would vary by the size of a leak. */
+/** Has only two shards. Cached feeds keep state per shard. With more, its fluctuation would look like a leak. */
 const CLUSTER = { shards: 2, topicBytes: 0, timeScale: 30, budgets: { cacheBytes: 0, spareTopics: 0 } };
 /** These grow up to fixed limits that this test does not reach. */
 const BOUNDED = [LRUCache, Activity, HistoryRecorder];

@@ -27,8 +27,8 @@ import { loadDueTopics } from './with-topics.ts';
 const RETURN = { leastMs: 1_000, share: 0.1, mostMs: 60_000 };
 
 /**
- * The initial interval between writes of the position, if the reader starts far behind. It doubles up to
- * `KNOBS.timerPositionMs`. So even a process that runs for one second keeps about half of its progress, or more.
+ * The initial interval between writes of the position, if the reader starts far behind. It is short, so that a
+ * process that crashes soon after each start still makes progress. It doubles up to `KNOBS.timerPositionMs`.
  */
 const FIRST_STORE_MS = 50;
 

@@ -66,7 +66,10 @@ export async function storedSums(engine: Engine, begin: string): Promise<Sums | 
   return hasSums(begin) ? sumOfShards((await readSums(engine, `${begin}*`))()) : null;
 }
 
-/** Visits a sample of the topics whose names start with `begin`, by name. @returns whether the sample had all topics */
+/**
+ * Visits the topics whose names start with `begin`. If there are many, it visits only a sample.
+ * @returns whether it has visited all of them
+ */
 export async function sampleRange(engine: Engine, begin: string, visit: (topic: Topic) => void): Promise<boolean> {
   if (engine.shards.areAllLoaded) {
     await engine.topicScan.each(visit, begin);

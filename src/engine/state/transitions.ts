@@ -148,8 +148,8 @@ export function move(
  * Whether `move` can update a task of an ordered topic in its row, so that the task keeps its position. A task needs a
  * new row to enter or leave the dead letters.
  *
- * A task that is delayed in place blocks the whole topic, even earlier tasks. So a task is delayed in place only if it
- * was leased before, and has failed or is already delayed.
+ * A task that waits for its due time in its own row blocks the whole topic, even earlier tasks. So only a retry may
+ * wait there. A retry is a task that was leased, and has either used an attempt or already has a due time.
  */
 const keepsPlace = (task: AnyTask, to: Destination): task is TaskRow =>
   !isDelayed(task) &&

@@ -8,8 +8,8 @@
  * While a tenant is active, it also *paces* reads, so that only a few are in flight. A commit makes several trips
  * through the queues of the node and the driver, and waits behind those reads each time.
  *
- * A tenant can make its own queue seconds long. So a read that holds a shared resource while it waits, such as rows or
- * a transfer window, takes its turns in a separate queue (`expedited`).
+ * A tenant can make its own queue seconds long. A read that has reserved something that all tenants share, such as
+ * memory for rows, must not wait that long. It goes into a separate queue (`expedited`).
  */
 import { FairSemaphore } from '../../core/fair-semaphore.ts';
 import { InFlightLimit } from '../../core/in-flight-limit.ts';

@@ -45,8 +45,8 @@ function ownValuesOf<K extends Limit>(
 ): readonly (TopicSettings[K] | undefined)[] {
   const initial = prefix === undefined ? facts.settings(topic)[key] : null;
   let values: (TopicSettings[K] | undefined)[] = [initial ?? undefined];
-  // The values of the `configure` calls so far. Each may take effect as late as `until`, so a slow call can overwrite
-  // the value of a call that began after it.
+  // The values of the `configure` calls so far. A call takes effect at any moment up to `until`. So of two calls that
+  // overlap, either can be applied last, and both values are possible.
   const pending: { readonly value: TopicSettings[K]; readonly until: number }[] = [];
   for (const call of facts.calls('configure')) {
     const { patch } = call.args;

@@ -21,7 +21,8 @@ export interface CassandraAddress {
   /** The datacenter that this server connects to. Null: the cluster's only datacenter. */
   readonly dc: string | null;
   /**
-   * The replication factor: one number for `dc`, or one for each datacenter. An existing keyspace must not exceed it.
+   * The replication factor: one number for `dc`, or one for each datacenter. A server refuses an existing keyspace that
+   * has more replicas.
    * Null: no check, and a new keyspace gets three copies, or one for each node if that is fewer.
    */
   readonly replication: number | Readonly<Record<string, number>> | null;
