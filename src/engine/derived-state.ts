@@ -2,8 +2,8 @@
  * Derived state is everything that follows from rows: checkpoints, sums of prefixes, limits, the lease index and
  * counters.
  *
- * `State` reports each changed row to this class, which updates all of them through the undo log. So a command only
- * puts rows, and a rollback restores rows and derived state together.
+ * `State` reports each changed row to this class, which updates the derived state through the undo log. So a command
+ * only puts rows, and a rollback restores rows and derived state together.
  */
 import assert from 'node:assert';
 import { afterLease, afterSettle, hasLimits } from '../core/allowance.ts';
@@ -83,8 +83,8 @@ export class DerivedState implements StateObserver {
 
   onTopicChanged(topic: Topic): void {
     this.#engine.leases.recharge(topic);
-    // Skips the scheduler if only index entries have changed, unless the topic is parked. The feeder may have missed a
-    // parked topic under its old entries, so the scheduler unparks it or has the feeder search again.
+    // A change of only index entries needs no scheduler update. A parked topic is the exception: the feeder may have
+    // missed it under its old entries. The scheduler then unparks the topic, or has the feeder search again.
     if (topic.isParked || !this.#engine.indexEntries.isUpdating) this.#engine.scheduler.update(topic);
   }
 

@@ -137,7 +137,7 @@ export class EngineQueue extends QueueBase implements Queue {
   }
 
   /**
-   * Makes an empty commit if there was none in the last `idleMs`. It shows the other servers that this one is alive.
+   * Shows the other servers that this one is alive, by making an empty commit if `idleMs` has passed without a commit.
    */
   heartbeat(idleMs: number): Promise<void> {
     return this.#engine.commits.heartbeat(idleMs);
@@ -409,7 +409,7 @@ export class EngineQueue extends QueueBase implements Queue {
     try {
       return await call();
     } catch (error) {
-      // Before reporting damage, checks whether another server has taken over. Its writes can look like damage here.
+      // Before reporting damage, checks whether this server is fenced. A new owner's writes can look like damage.
       const fence = error instanceof StoreDamagedError ? await this.#fenceError() : null;
       throw toQueueError(fence ?? error);
     } finally {

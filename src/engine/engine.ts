@@ -143,7 +143,10 @@ export interface EngineListeners extends Listeners {
 }
 
 interface ExecuteOptions {
-  /** The maximum bytes of large rows to load, and to rewrite. On a remote store, it also limits the bytes to write. */
+  /**
+   * The decision's limit for the bytes of large rows that it loads, and for those that it rewrites. On a remote store,
+   * the limit also applies to all bytes that the decision writes.
+   */
   readonly maxBytes?: number | undefined;
   /** Receives the size of each run of the decision, and may delay the next run (see `WriteWindow`). */
   readonly pacer?: Pacer;
@@ -291,7 +294,7 @@ export class Engine {
    * @param decide the decision. It is rolled back and run again after each cache miss, and after a write of its large
    * content. So it must have no side effects except through `state`
    * @param needsCommit says whether an answer must wait for a commit. It may return false if no client will see the
-   * answer. It has an effect only on a remote store
+   * answer. On a local store, every answer waits regardless
    * @throws DecisionTooLargeError, QueueError `busy`, the errors of `decide`, and those of `Store.read` and
    * `Store.commit`
    */
@@ -368,8 +371,8 @@ export class Engine {
 
   /**
    * The most bytes that a decision may write to a remote store. Commits are stored in order, so a large one delays all
-   * tenants (Q10). While a tenant is active, a decision with its own `maxBytes` must therefore stay small. Its caller
-   * can split it.
+   * tenants (Q10). The limit is therefore lower while a tenant is active. That applies only if the caller has passed
+   * its own `maxBytes`, because such a caller can split the decision.
    */
   #writeLimit(maxBytes: number): number {
     const mustStaySmall = maxBytes < MAX_DECISION_BYTES && this.env.isTenantActive?.();
@@ -377,8 +380,8 @@ export class Engine {
   }
 
   /**
-   * Like `execute`, for a list of items. If they need more large rows than one step may have, it splits them into
-   * steps, each with its own decision and commit.
+   * Like `execute`, for a list of items. If the items need more large rows than one step allows, this method splits the
+   * list into steps. Each step has its own decision and commit.
    * @param decide returns one result for each item of a step. `earlier` has the results of all items before the step
    * @param shouldRetry decides whether to retry a failed step. It must limit the number of retries
    * @param maxItems the most items in one step
@@ -413,7 +416,7 @@ export class Engine {
       } catch (error) {
         if (error instanceof DecisionTooLargeError && step.length > 1) {
           size = Math.ceil(step.length / 4);
-          // The aborted decision took as long as a step.
+          // Waits for a turn before the retry, because the aborted decision took as long as a step.
           await this.steps.turn(topic);
         } else if (!shouldRetry?.(error)) throw offset === 0 ? error : partlyDone(error);
       }
@@ -422,9 +425,9 @@ export class Engine {
   }
 
   /**
-   * Like `execute`, for one step of long work on a topic. It waits for its turn in the step scheduler (Q10). A remote
-   * store answers in a later turn of the event loop, so there the step waits again after each load. It also waits for
-   * room in the write window.
+   * Like `execute`, for one step of long work on a topic. The step first waits for its turn in the step scheduler
+   * (Q10). On a remote store, it also waits for room in the write window, and for the scheduler again after each load.
+   * The reason is that a remote store answers in a later turn of the event loop.
    */
   async step<A>(topic: string, decide: () => A, maxBytes?: number): Promise<A> {
     await this.steps.turn(topic);
@@ -524,8 +527,9 @@ export class Engine {
   }
 
   /**
-   * Refuses to load more topics if the memory is full and eviction cannot make room (Q10). That happens if topics with
-   * leases fill it, or while commits fail: evicting a topic with a due timer needs a commit.
+   * Refuses to load more topics if the memory is full and eviction cannot make room (Q10). There are two cases:
+   * - Topics with leases fill the memory, and they cannot be evicted.
+   * - Commits are failing, and the eviction of a topic with a due timer needs a commit.
    * @throws StoreUnavailableError
    */
   #checkRoomForTopics({ topicRequests: loads }: CacheMiss): void {
@@ -554,8 +558,8 @@ export class Engine {
   }
 
   /**
-   * Schedules another commit to serve the remaining woken lease calls. `sendNow` keeps other calls from filling it
-   * first. Only one is pending at a time, because each may schedule the next, and they could multiply (Q10).
+   * Schedules another commit to serve the remaining woken lease calls. `sendNow` sends that commit before other calls
+   * can fill it. Only one such commit is pending at a time: each may schedule the next, so they could multiply (Q10).
    */
   #serveSoon(): void {
     if (this.#isServePending) return;
@@ -574,8 +578,8 @@ export class Engine {
       this.scheduler.waiters.wakeAll();
     }
     const { residents } = this.state;
-    // While commits fail, stops after `KNOBS.stepRows` topics that cannot be evicted. Many topics need a commit before
-    // their eviction, so a full scan would be slow.
+    // While commits fail, the eviction gives up after `KNOBS.stepRows` topics that it cannot evict. A full scan would
+    // be slow and free little, because many topics need a commit before their eviction.
     const maxKept = this.commits.isFailing ? KNOBS.stepRows : Number.POSITIVE_INFINITY;
     residents.evict(this.commits.oldestInFlight, true, maxKept);
     // Running calls pin their rows in the cache, which can keep memory over budget. In that case, requests a commit

@@ -18,7 +18,7 @@ export function toQueueError(error: unknown): unknown {
 
 /**
  * Wraps the error of a partly committed call as `outcome-unknown`. The original error, such as `store-unavailable`,
- * could tell clients that nothing was written, and they would repeat the call.
+ * could wrongly tell clients that nothing was written, and they would repeat the call.
  */
 export const partlyDone = (cause: unknown): QueueError => new QueueError('outcome-unknown', undefined, [], cause);
 

@@ -14,8 +14,8 @@ const withApiErrors = <T>(call: () => Promise<T>): Promise<T> =>
   call().catch((error: unknown) => Promise.reject(toQueueError(error)));
 
 /**
- * Stands for a key whose row is damaged. No secret has its hash, so it admits no caller, and all other keys still work.
- * It is not revoked, because a server without valid keys may admit all callers.
+ * Stands in for a key whose row is damaged, so that all other keys still work. No secret matches its hash, so it admits
+ * no caller. It does not count as revoked, because a server without any valid key may admit all callers.
  */
 const DAMAGED_KEY: Omit<KeyRow, 'id'> = {
   ...{ name: 'damaged', description: 'The stored key is unreadable. Revoke it, and create a new one.' },
@@ -48,8 +48,9 @@ export function apiKeys(engine: Engine): KeyStore {
     readKeys: () =>
       withApiErrors(async (): Promise<StoredKeys> => {
         const version = await readVersion();
-        // `confirm` waits for a commit if the keys have changed since `version`, because a page may hold uncommitted
-        // changes. A keyring that cached them would miss their rollback, which also restores the version.
+        // If the keys have changed since `version`, a page may hold uncommitted changes, so `confirm` waits for their
+        // commit. Otherwise a keyring could cache changes that are then rolled back. It would never notice, because the
+        // rollback also restores the version.
         const confirm = () => engine.execute(latestVersion, (latest) => latest !== version);
         return { version, keys: await keysIn(store, confirm) };
       }),

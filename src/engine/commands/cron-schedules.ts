@@ -183,7 +183,9 @@ function unchanged({ state }: Engine, row: ScheduleRow): ScheduleRow | null {
   return stored?.incarnation === row.incarnation && stored.version === row.version ? stored : null;
 }
 
-/** Builds a key whose read reserves the maximum payload size. This limits concurrent reads (Q10). */
+/**
+ * Returns a schedule's key. Reading it reserves memory for the largest payload, which limits concurrent reads (Q10).
+ */
 const sizedKey = (name: string): SizedKey<'schedule'> => ({ name, bytes: SCHEDULE_PAYLOAD_BYTES });
 
 function existingSchedule({ state }: Engine, name: string): ScheduleRow {
@@ -225,8 +227,8 @@ async function fireLocked(engine: Engine, name: string, log: QueueLogger): Promi
       log.warn({ schedule: name, code: refused.code }, 'refused to enqueue the task of a schedule');
     }
     const retryReason = refused === undefined ? null : reasonToRetry(refused, row, due.times[0]! < now - RETRY_MS);
-    // Records only the firings before a refusal that will be retried. Unrecorded firings would be enqueued twice if the
-    // schedule's topic changed before the retry.
+    // If a refused firing will be retried, records just the firings before it. Those must be recorded now, or the retry
+    // would enqueue them a second time if the schedule got another topic meanwhile.
     const results = retryReason === null ? answers : answers.slice(0, answers.indexOf(refused!));
     if (retryReason !== null && results.length === 0) return postpone(engine, row, retryReason);
     const missed = due.missed + results.filter(({ id }) => id === null).length;
@@ -307,7 +309,7 @@ function enqueueFirings(
   });
 }
 
-/** Sends tasks to their owner. If they exceed its limit for a request body, sends them in halves. */
+/** Sends tasks to the topic's owner. If the request body is too large for the owner, sends the tasks in halves. */
 async function inFittingParts(
   tasks: readonly TaskInput[],
   send: (part: readonly TaskInput[]) => Promise<readonly EnqueueResult[]>,
@@ -316,7 +318,8 @@ async function inFittingParts(
   if (results !== null) return results;
   const [first, second] = halvesOf(tasks);
   const head = await inFittingParts(first, send);
-  // Sends nothing after a refusal for lack of room. The schedule can record only the firings before that refusal.
+  // Once the store or the topic is full, refuses the second half without sending it. The schedule can record only the
+  // firings before the first such refusal.
   const full = head.find((result) => 'code' in result && ['store-full', 'topic-full'].includes(result.code));
   return [...head, ...(full === undefined ? await inFittingParts(second, send) : second.map(() => full))];
 }

@@ -78,7 +78,8 @@ export async function walkDeadLetters(
     await allFinished(Array.from({ length: limit === undefined ? KNOBS.walkedTopics : 1 }, walkSome));
   };
   try {
-    // Throws the first failure, or `outcome-unknown` if another step may have changed letters.
+    // Throws the first failure. Reports it as `outcome-unknown` if a step has changed letters, or if a parallel step
+    // has failed with an unknown outcome.
     await acrossTopics(engine, walkAll, () => changed > 0 || failures.slice(1).some(isOutcomeUnknown));
   } finally {
     if (changed > 0) engine.queryCache.clearBelow(begin!);

@@ -266,8 +266,8 @@ function insert(
 function messageRow({ state }: Engine, topic: Topic, messageId: string, { onDuplicate }: CheckedTask, now: number) {
   const key = { topic: topic.name, key: messageIdKey(messageId) };
   let row = state.get('message', key);
-  // Keeps the id taken if its task was enqueued during a purge and has survived it (see `hasSurvived`). The purge has
-  // freed all older generations, so the id moves to the current one.
+  // A task that was enqueued during a purge may have survived it (see `hasSurvived`), and must keep its message id. Ids
+  // of older generations count as free, so this moves the id to the current generation.
   if (row?.settledAt === null && row.generation < topic.generation && resolvePointer(state, topic, row.key, null)) {
     state.put('message', row, changed(row, { generation: topic.generation }));
     row = state.get('message', key);
@@ -279,13 +279,13 @@ function messageRow({ state }: Engine, topic: Topic, messageId: string, { onDupl
     row = state.get('message', key);
   }
   if (row?.settledAt !== null) return row;
-  // Crawlers send mostly duplicates, so this avoids reading the earlier task. If that task has just expired, the dedup
-  // window blocks its id anyway. The read is needed if there is no window, or during a purge. It is also needed for a
-  // held task (see `HELD`), which has no timer and may have expired long ago.
+  // Avoids reading the earlier task where possible, because crawlers send mostly duplicates. Even if that task has just
+  // expired, the dedup window still blocks its id. Three cases need the read: the topic has no dedup window, a purge is
+  // running, or the earlier task is held (see `HELD`). A held task has no timer, so it may have expired long ago.
   const mayHaveEnded = topic.settings.dedupWindowMs === 0 || topic.row?.purging === 1 || row.heldBy !== null;
   if (onDuplicate === 'keep' && !mayHaveEnded) return row;
-  // The earlier task may be expired or purged, although its row has not ended yet. Ends it now. Otherwise the new task
-  // would be dropped as the duplicate of a task that will never run.
+  // Ends the earlier task now if it has expired or was purged, but its row does not show that yet. Otherwise the new
+  // task would be dropped as the duplicate of a task that will never run.
   const task = resolvePointer(state, topic, row.key, row.uid);
   if (task === null || isSettled(task)) return row;
   if (task.era < topic.era) cancelPurged(state, task, now);

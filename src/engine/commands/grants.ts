@@ -36,8 +36,8 @@ export function decodeGrants(engine: Engine, grants: readonly Grant[]): Promise<
 
 /** Releases tasks that no worker will receive. See `releaseUndelivered`. */
 export function releaseGrants(engine: Engine, grants: readonly Grant[], delayMs = 0): Promise<void> {
-  // The leases count as held while commits are late, because the store may yet refuse a release that memory already
-  // shows.
+  // While commits are late, assumes that the leases are still held. Memory may already show a release that the store
+  // will refuse.
   const mayBeHeld = (): boolean => engine.commits.isLate || grants.some((grant) => isHeld(engine, grant));
   const context: ReleaseContext = {
     timer: engine.env.timer,
@@ -54,7 +54,9 @@ async function decodeReadable(engine: Engine, grants: readonly Grant[]): Promise
   const tasks: LeasedTask[] = [];
   /** The last error of each topic. */
   const errors = new Map<string, unknown>();
-  /** The tasks behind an unreadable one in an ordered topic, which must not overtake it. */
+  /**
+   * The tasks that follow an unreadable task in an ordered topic. They are released, so that they cannot overtake it.
+   */
   const followers: Grant[] = [];
   for (const grant of grants) {
     const { topic, payload: inRow } = grant.row;

@@ -45,8 +45,8 @@ export async function executeLease(
 }
 
 /**
- * Counts a call that has missed rows of a topic. Each time the count doubles, reads ahead for twice as many calls. So
- * the work stays linear in the number of calls.
+ * Counts a call that has had a cache miss in a topic. When the count reaches 2, 4, 8 and so on, reads ahead for twice
+ * that many calls. So the work stays linear in the number of calls.
  * @returns a function to call when the rows have arrived, or their read has failed
  */
 function countMiss(engine: Engine, topic: string, request: CheckedLease): () => void {

@@ -69,7 +69,9 @@ interface Call {
   /** The total bytes of the leased and the ended tasks, and of the large tasks in `misses`. */
   bytes: number;
   readonly maxBytes: number;
-  /** The size of the rows that the call has read and declined. It stops at `ANSWER_BYTES` of them (Q10). */
+  /**
+   * The size of the rows that the call has read and declined. The call stops when this reaches `ANSWER_BYTES` (Q10).
+   */
   declinedBytes: number;
   readonly misses: LoadRequest[];
   /** Whether the call has loaded rows `KNOBS.leaseLoads` times. It then loads more only if it has no task yet. */
@@ -78,7 +80,7 @@ interface Call {
   expected: number;
   /** Whether the call has skipped lower tiers, because the feeder may still find parked topics in a higher tier. */
   awaitsFeeder: boolean;
-  /** Whether a topic was listed as ready, although it may give no task (see `shareOf`). */
+  /** Whether the call has met a topic whose entry in `readyTopics` is outdated (see `shareOf`). */
   hasMetBlocked: boolean;
 }
 
@@ -262,8 +264,8 @@ function takeByTier(engine: Engine, call: Call, width: number): boolean {
 }
 
 /**
- * Returns a topic's logs of tier `lowest` and above, the highest first. It includes the higher tiers, because their
- * searches may have missed this topic, and its more urgent tasks must still come first (Q7).
+ * Returns a topic's logs of tier `lowest` and above, the highest first. `takeByTier` may have missed this topic when it
+ * searched the higher tiers, but the topic's more urgent tasks must still come first (Q7).
  */
 const logsFrom = ({ logs }: Share, lowest: number): readonly Log[] =>
   logs.filter(({ tier }) => tier >= lowest).sort((a, b) => b.tier - a.tier);
@@ -292,14 +294,16 @@ function takeInRounds(engine: Engine, call: Call, width: number): boolean {
   while (!loadOrEnd(call) && !isFull(call)) {
     const left = lastRound.flatMap(({ share, mayHaveMore }) => (mayHaveMore ? share : []));
     if (left.length === 0) break;
-    // Takes all whole rounds at once, so that a topic whose rows are not cached needs only one more read.
+    // Takes as many whole rounds at once as fit into the call. A topic with uncached rows then needs only one more
+    // read, instead of one for each round.
     const rounds = Math.max(1, Math.floor((request.max - call.tasks.length) / (tasksPerTurn * weightOf(left))));
     lastRound = left.map((share) => takeTurns(share, rounds * share.topic.settings.weight));
   }
   for (const { topic, count } of shares)
     if (count > 0) feeder.countTurns(request, topic, Math.ceil(count / tasksPerTurn));
-  // Counts the turns of the last round again, because that round may have reached only some topics. This moves them
-  // behind the others. Otherwise the same topics would get the extra round in each call.
+  // The call may have filled up partway through its last round, so some topics got one round more than the others.
+  // Counts that round's turns a second time, to move the favoured topics to the back. Otherwise they would stay in
+  // front, and get the extra round in every call.
   if (lastRound !== firstRound) {
     for (const { share, turns } of lastRound.filter(({ share, turns }) => turns > 0 && !share.topic.isParked))
       scheduler.readyTopics.countTurns(share.topic, request.tiers, turns, state.undo);
@@ -332,8 +336,8 @@ function shareOf(engine: Engine, call: Call, topic: Topic): Share {
   if (known !== undefined) return known;
   const allowed = allowedIn(engine, topic, call.request);
   if (allowed < 1 || engine.scheduler.readyTopics.hasStaleEntry(topic)) {
-    // The topic is listed as ready, but may give no task. Its prefix has just got a limit, the clock was set back, or a
-    // bug has lost an update. `offer` corrects the ready topics, where it would hide the topics behind it (Q8).
+    // The topic's entry in `readyTopics` is outdated: its prefix has just got a limit, the clock was set back, or a bug
+    // has lost an update. `offer` corrects the entry, which would otherwise hide the topics behind it (Q8).
     call.hasMetBlocked = true;
     engine.state.undo.afterDecision(() => engine.scheduler.offer(topic));
   }
@@ -509,9 +513,9 @@ function leaseTask({ state }: Engine, call: Call, log: Log, row: TaskRow): void 
 }
 
 /**
- * Picks the lease calls that start with the least recently served tier (the setting `tierShare`). The fractional parts
- * of this number's multiples spread evenly, even over every n-th call. With a fixed period, the picked calls could all
- * come from a worker that asks only for urgent tasks, and the lower tiers would starve.
+ * Picks the lease calls that start with the least recently served tier (the setting `tierShare`). A fixed period could
+ * always pick the calls of a worker that asks only for urgent tasks, and the lower tiers would starve. The golden ratio
+ * avoids that: the fractional parts of its multiples spread evenly, even over every n-th call.
  */
 const GOLDEN_RATIO = (1 + Math.sqrt(5)) / 2;
 

@@ -20,8 +20,8 @@ import { allowedIn, lease } from './lease.ts';
 import { executeLease } from './lease-read-ahead.ts';
 
 /**
- * How long a call may go on ending purged and expired tasks, skipping unavailable topics, or waiting for the feeder.
- * This applies even with `waitMs: 0`.
+ * How long even a call with `waitMs: 0` may go on ending purged and expired tasks, skipping unavailable topics, or
+ * waiting for the feeder.
  */
 const CLEANUP_MS = 500;
 
@@ -161,7 +161,10 @@ class LongPoll {
     if (this.#state.name === 'leasing' && !this.#isEarly) await filling;
   }
 
-  /** Whether the call must not answer without a task yet: its reads are running, and no wake-up would reach it. */
+  /**
+   * Whether the call must wait for the feeder's running reads before it answers without a task. Its `waitMs` is too
+   * short to rely on a wake-up.
+   */
   get #awaitsReads(): boolean {
     return this.#isEarly && !waitsForWakeUp(this.#request) && !this.#signal?.aborted;
   }
@@ -250,8 +253,8 @@ class LongPoll {
 }
 
 /**
- * Queues a woken call in the step scheduler if it must load several topics. Otherwise many calls that wake together
- * could load 1,000 topics each in one turn of the event loop (Q10).
+ * Returns the turn that a woken call must await before it loads several topics, or null for a smaller load. Otherwise
+ * many calls that wake together could load 1,000 topics each in one turn of the event loop (Q10).
  */
 const turnToLoad = ({ steps }: Engine, miss: CacheMiss): Promise<void> | null =>
   miss.topicRequests.length > 1 ? steps.turn(miss.topic) : null;
@@ -260,8 +263,8 @@ const turnToLoad = ({ steps }: Engine, miss: CacheMiss): Promise<void> | null =>
 const waitsForWakeUp = ({ waitMs }: CheckedLease): boolean => waitMs >= CLEANUP_MS;
 
 /**
- * Waits briefly for the result of `Feeder.fill`, and ignores its error. A lease by priority waits until the end, because
- * it needs all results.
+ * Waits for the reads of `Feeder.fill`, and ignores their errors. `FILL_WAIT` limits the wait, except for a lease by
+ * priority, which needs the results of all reads.
  * @returns whether the reads have ended
  */
 function awaitFill({ env }: Engine, { order, prefixes }: CheckedLease, filling: Promise<unknown>): Promise<boolean> {
@@ -397,9 +400,9 @@ function readyByTier(engine: Engine, request: CheckedLease): readonly number[] {
   let left = request.max;
   const allowances = new Map<Topic, number>();
   /**
-   * Counts a topic's ready tasks in a tier. It counts only as many as the topic's limits allow. Otherwise 100 ready
-   * tasks with a limit of 1 would wake 100 calls at the peer. They could also fill `request.max` before a lower tier is
-   * counted (Q7).
+   * Counts a topic's ready tasks in a tier, but only as many as the topic's limits allow. Otherwise 100 ready tasks
+   * with a limit of 1 would wake 100 calls at the peer. Those tasks could also fill `request.max` before a lower tier
+   * is counted (Q7).
    */
   const countIn = (topic: Topic, tier: number): number => {
     const ready = topic.settings.ordered ? topic.readyRows : topic.log(tier).ready;

@@ -87,7 +87,8 @@ export async function refreshPrefixes(engine: Engine, log: QueueLogger): Promise
 async function readChangedSlots(engine: Engine, log: QueueLogger): Promise<boolean> {
   const { prefixes } = engine.state;
   const { slots, refreshedVersion: since } = prefixes;
-  // Falls back to a full read if change `since` was rolled back, because its number may be reused.
+  // Falls back to a full read on the first refresh, or if the change numbered `since` was rolled back. A different
+  // change may then get the same number.
   if (since === null || since > slots.changes) return false;
   const [counter] = await engine.store.read('prefix', [PREFIXES_VERSION]);
   const version = counter?.version ?? 0;

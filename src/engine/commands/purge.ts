@@ -58,7 +58,7 @@ export async function purgeTopics(
   if (!isPrefix(checkTopics(name))) return purgeTopic(name, forget);
   let hasBegun = false;
   const selectActive = async (names: readonly string[]): Promise<readonly string[]> => {
-    // Keeps a damaged topic, which is missing from `state.topics`, so that its purge reports the damage.
+    // A damaged topic is missing from `state.topics`. It passes this filter, so that its purge reports the damage.
     const mayHaveTasks = (topic: string) => engine.owns('topic', { topic }) && !engine.state.topics.get(topic)?.isIdle;
     const topics = await withTopics(engine, names, () => names.filter(mayHaveTasks));
     stopIfAborted(signal);

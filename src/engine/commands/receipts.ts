@@ -59,7 +59,8 @@ export function receiptName(producer: Producer, tenant: readonly string[] | unde
     throw invalid('/producer/id', id, `1 to ${PRODUCER_ID_CHARACTERS} visible ASCII characters`, 'randomUUID()');
   integer(producer.sequence, '/producer/sequence', 0, Number.MAX_SAFE_INTEGER - ENQUEUE_TASKS);
   const hash = createHash('sha256').update(JSON.stringify([id, tenant]));
-  // Begins with a prefix of the tenant, so that the reads of its receipts take turns with other tenants' (Q10).
+  // The name begins with the tenant's first prefix. So reads of this tenant's receipts take turns with the reads of
+  // other tenants (Q10).
   return `${tenant?.[0] ?? ''}${hash.digest('base64url').slice(0, 22)}`;
 }
 
@@ -138,7 +139,8 @@ export class Receipt {
     if (this.#isNew(sequence)) {
       const result = enqueue();
       this.#hasNewEntries = true;
-      // Duplicates and `topic-full` refusals need a row too, because a later retry could enqueue those tasks.
+      // Duplicates and `topic-full` refusals need a row too. Without one, a retry could enqueue those tasks instead of
+      // repeating their results.
       this.#needsRow ||= result.id !== null || result.code === 'topic-full';
       this.#entries.push([sequence, checksum, outcomeOf(result)]);
       return { result, isRepeat: false };

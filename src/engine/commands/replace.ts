@@ -32,8 +32,8 @@ export function replace(
   const dueAt = dueAfterReplacement(message, known, task, now);
   if (dueAt !== null && expiresAt !== null && dueAt >= expiresAt)
     return ttlTooShort(`/tasks/${index}`, expiresAt - now, dueAt - now);
-  // A full store refuses the replacement even if the task shrinks, because it can still take space. A moved task leaves
-  // its old row behind, and a producer's call must store a receipt.
+  // A full store refuses even a replacement that shrinks the task, because any replacement can need more space. A moved
+  // task leaves its old row behind, and a producer's call must store a receipt.
   if (isStoreFull) return new QueueError('store-full');
   const [before, after] = [taskBytes(known), taskBytes({ ...task, history: known.history })];
   const others = { tasks: 0, bytes: topic.waitingBytes - before };

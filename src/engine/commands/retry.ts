@@ -19,9 +19,9 @@ import type { Topic } from '../state/topic.ts';
 import { cancelPurged, deadLetter, move, tierIn } from '../state/transitions.ts';
 
 /**
- * An ordered topic keeps retries in their original rows, to preserve their order. Each takes memory, so their number is
- * limited to this constant or `KNOBS.retriesInPlace`, whichever is larger (Q10). Further retries move to new rows. That
- * can only happen with tasks that were leased before the topic became ordered.
+ * How many retries an ordered topic keeps in their original rows, to preserve their order. `KNOBS.retriesInPlace`
+ * applies instead if it is larger. The limit exists because each such retry takes memory (Q10). Further retries move to
+ * new rows, but only tasks that were leased before the topic became ordered can exceed the limit.
  */
 const ORDERED_RETRIES = TIERS * ORDERED_LEASE_TASKS;
 
@@ -50,9 +50,9 @@ export function lapse(engine: Engine, topic: Topic, row: TaskRow, now: number): 
 }
 
 /**
- * Returns the failure for a lease that has run out (a lapse). A first lapse is retried at once. Later lapses back off
- * from the start of the lease, and time-outs from its end. Otherwise an outage that crashes workers would use up all
- * attempts in minutes.
+ * Returns the failure for a lease that has run out (a lapse). A task's first lapse is retried at once. Later lapses get
+ * a back-off, or an outage that crashes workers would use up all attempts in minutes. That back-off counts from the
+ * start of the lease. A time-out always gets a back-off, which counts from the end of the lease.
  */
 function failureOf({ settings }: Topic, row: TaskRow, now: number): Failure {
   // Derives the due time from the row alone, so that reruns of the decision agree (see `receivedAt` in `settle.ts`).
@@ -156,8 +156,8 @@ export function releaseFollowers(engine: Engine, topic: Topic, first: TaskRow, b
     (other) => other.leasedAt === first.leasedAt && (byOrder(other, first) || other.id - first.id) > 0,
   );
   const followers = state.all('task', keys).filter((row) => row.status === 'leased' && row.leaseId === first.leaseId);
-  // One decision cannot rewrite far more history than a lease of an ordered topic may take (Q10). So such tasks stay
-  // leased. They were leased before the topic became ordered.
+  // Leaves the followers leased if their attempt histories are too large to rewrite in one decision (Q10). This happens
+  // only if they were leased before the topic became ordered.
   if (followers.reduce((sum, row) => sum + historyBytes(row), 0) > 2 * ORDERED_HISTORY_BYTES) return;
   for (const row of followers) {
     const patch = { ...released(row, FOLLOWER_REASON, now), leaseId: byWorker ? row.leaseId : null };

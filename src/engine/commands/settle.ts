@@ -126,7 +126,7 @@ async function settleInSteps(engine: Engine, items: readonly Item[], results: Re
   do {
     const offered = Math.min(maxItems, pending.length);
     const step = await withShrinking(offered, async (count, maxBytes) => {
-      // Yields before a smaller try, because the aborted one took as long as a step.
+      // Yields before retrying with fewer reports, because the aborted try has already taken as long as a step.
       if (count < offered) await engine.steps.turn(pending[0]!.token.place.topic);
       // Lets the next step grow again. Otherwise one large report would cause a commit for each later one.
       maxItems = 2 * count;
@@ -142,7 +142,10 @@ async function settleInSteps(engine: Engine, items: readonly Item[], results: Re
   } while (pending.length > 0);
 }
 
-/** The size of a report's task, if it is large. Each report rewrites the whole row, even an extension. */
+/**
+ * The size of the row that a report rewrites. Even an extension rewrites the whole row. An uncached row counts with an
+ * upper bound. 0: the row is small, or its topic is not resident.
+ */
 function largeRowBytesOf({ state }: Engine, { token: { place } }: Item): number {
   const limit = largeBytesOf(state.topics, place);
   const row = limit > 0 ? state.peek('task', place) : null;
@@ -229,11 +232,12 @@ function settleStep(engine: Engine, items: readonly Item[], maxItems: number) {
   const keptInOrder = new Set<string>();
   let isFull = false;
   const answers = forAll(step, (item, at) => {
-    // Ends the step early if released followers have changed far more rows than the estimate above allows for (Q10).
+    // Ends the step early if the reports have changed far more than `ROWS_PER_REPORT` rows each (Q10). That happens
+    // when they also release later tasks of an ordered topic (`releaseFollowers`).
     isFull ||= state.changedRows.length > at * ROWS_PER_REPORT + KNOBS.stepRows;
     if (isFull) return [];
     const answer = settleOne(engine, item, now);
-    // Keeps the order once for each lease call and topic. The first refused task has all others among its followers.
+    // `keepOrder` needs to act only once for each lease call and topic, because it releases all later tasks at once.
     const lease = answer.ok ? null : `${item.token.leaseId}\n${item.token.place.topic}`;
     if (lease !== null && !keptInOrder.has(lease) && keepOrder(engine, sorted, at, now)) keptInOrder.add(lease);
     return answer;
@@ -242,9 +246,10 @@ function settleStep(engine: Engine, items: readonly Item[], maxItems: number) {
 }
 
 /**
- * Releases the later tasks of a lease call in an ordered topic, if a refused report has left its task leased and an ack
- * follows. Otherwise those tasks would be completed before the refused one, which may run again.
- * @returns whether that was the case
+ * Keeps an ordered topic in order after a refused report. The refused task may still be leased, and run again. An ack
+ * later in `items` could then complete a later task of the same lease call first. To prevent that, releases those later
+ * tasks.
+ * @returns whether it has called `releaseFollowers`
  */
 function keepOrder(engine: Engine, items: readonly Item[], refusedAt: number, now: number): boolean {
   const { kind, token } = items[refusedAt]!;

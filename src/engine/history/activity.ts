@@ -21,7 +21,7 @@ export const KEPT_MS = 60_000;
 const OVERLAPPING_MS = KEPT_MS + INTERVAL_MS;
 /** The maximum number of topics, of prefixes and of workers in an interval. */
 const TRACKED = 1_000;
-/** An interval reports this many top topics and as many prefixes, and carries them over to the next interval. */
+/** How many of its busiest topics an interval reports and passes on to the next one. The same holds for prefixes. */
 const REPORTED = 100;
 export const TOPICS_OF_WORKER = 5;
 
@@ -93,7 +93,10 @@ export class Activity {
     return [...new Set(events.map(({ scope }) => scope).reverse())];
   }
 
-  /** Returns one entry for each worker and interval. The oldest interval is scaled to its part of the last minute. */
+  /**
+   * Returns one entry for each worker and interval. If an interval lies only partly within the last minute, its counts
+   * are scaled down to that part.
+   */
   workers(now: number): readonly WorkerActivity[] {
     return this.#recent(now, OVERLAPPING_MS).flatMap(({ at, workers }) => {
       const part = Math.min(1, (at + OVERLAPPING_MS - now) / INTERVAL_MS);

@@ -18,8 +18,8 @@ export const HEARTBEAT_MS = 300_000;
 export const TREND_MS = 7_200_000;
 
 /**
- * A chart shows `steps` time intervals of `stepMs` each. Its ring also keeps `olderMs` of earlier rows, because:
- * - `HEARTBEAT_MS`: most idle intervals have no row. If a chart begins with one, its counts come from an earlier row.
+ * A chart shows `steps` time intervals of `stepMs` each. Its ring also keeps `olderMs` of earlier rows, which includes:
+ * - `HEARTBEAT_MS`: most idle intervals have no row, so a chart's first interval may need the counts of an earlier row.
  * - `TREND_MS`: a trend compares the last two hours with the same hours yesterday, which began 26 hours ago.
  */
 export const RINGS: Readonly<Record<HistorySpan, Readonly<Record<'stepMs' | 'steps' | 'olderMs', number>>>> = {

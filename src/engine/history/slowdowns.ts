@@ -3,7 +3,7 @@ import type { ScopeEvents, Slowdown } from '../../api/queue.ts';
 import { countOf, type Histogram, percentile } from '../../core/histogram.ts';
 import { attemptsOf } from './scopes.ts';
 
-/** A duration counts as slower if it has grown by at least this factor, and by at least `ms`. Less is noise. */
+/** A duration counts as slower only if it has grown both by `factor` and by `ms`. A smaller rise is noise. */
 const SLOWER = { factor: 1.5, ms: 50 };
 /** Replaces `SLOWER` for samples smaller than `attempts`, because their percentiles vary more. */
 const FEW = { attempts: 10, factor: 3, ms: 1_000 };
@@ -49,8 +49,8 @@ export function slowdownsOf(latest: Comparison, longer: Comparison): readonly Sl
 }
 
 /**
- * A percentile with its confidence interval, from the binomial distribution of its rank. Among 100 attempts, the six
- * slowest decide the 95th percentile, so it varies widely by chance. Null: the histogram is empty.
+ * Estimates a percentile and its confidence interval, from the binomial distribution. A percentile varies widely by
+ * chance: among 100 attempts, only the six slowest decide the p95. Null: the histogram is empty.
  */
 function estimate(histogram: Histogram, rank: number) {
   const share = rank / 100;

@@ -1,7 +1,7 @@
 /**
  * Backpressure delays decisions that load topics, while topics with due work overfill the memory (Q10). Any call can
- * load such a topic, and eviction normally sheds the surplus (`state/residents.ts`). But it cannot shed a topic that a
- * service is working on, which may take long if a partition is failing.
+ * load such a topic, and eviction normally sheds the surplus (`state/residents.ts`). But eviction cannot shed a topic
+ * while a service is working on it. That work may take long if a partition is failing.
  *
  * Waiting calls take turns by prefix, and each turn admits one topic. Otherwise the tenant that has filled the memory
  * would take all freed room. Another tenant's small call waits only for a few turns.
@@ -34,7 +34,10 @@ export class Backpressure {
     this.#engine = engine;
   }
 
-  /** False while commits fail, because waiting would free no memory. The engine then refuses loads. */
+  /**
+   * Whether backpressure applies now. It is off while commits fail, because waiting would free no memory. The engine
+   * then refuses loads instead.
+   */
   get #isOn(): boolean {
     const { memory, commits } = this.#engine;
     return memory.isOverfullOfDueWork && !commits.isFailing;

@@ -67,7 +67,11 @@ const LOADING_LOG_BYTES = 4 * 1024;
 
 const TOO_MANY_LOADS = 'failed to load a topic: too many topics with many leases or retries are loading already';
 
-/** The capacity of `Loader.#batchReads`, as a multiple of `KNOBS.concurrentReads`, and how long a batch counts. */
+/**
+ * The limits of `Loader.#batchReads`:
+ * - `perSlot`: its capacity, as a multiple of `KNOBS.concurrentReads`.
+ * - `countsMs`: the longest time for which a running batch counts against that capacity.
+ */
 const BATCH_READS = { perSlot: 4, countsMs: 1_000 };
 
 const PAGE_RETRY_MS = 500;
@@ -136,8 +140,8 @@ export class Loader {
   readonly #reads = new Map<string | Log, Promise<void>>();
   readonly #window: TransferWindow;
   /**
-   * Limits the reads that all batches of topics have queued at a remote store. Each takes about 6 KB, and small calls
-   * reserve nothing in the read budget.
+   * Limits the reads that all batches of topics have queued at a remote store. Each queued read takes about 6 KB. The
+   * read budget does not bound that memory, because small calls reserve nothing in it.
    */
   readonly #batchReads: InFlightLimit;
   readonly budget = new ReadBudget();
@@ -180,7 +184,7 @@ export class Loader {
     return loaded.bytes;
   }
 
-  /** Waits for a step of the topic's tenant, if calls have blocked the event loop for long. */
+  /** If calls have blocked the event loop for too long, waits for a turn in the step scheduler. Else returns null. */
   yieldIfTurnIsLong(topic: string): Promise<void> | null {
     return this.#context.isTurnLong() ? this.#turn(topic) : null;
   }
@@ -226,8 +230,8 @@ export class Loader {
    * Returns one page of keys of a topic's delayed tasks, as many as one step handles. `next` is the start of the
    * following page, or null at the end.
    *
-   * It caches the rows too, unless they are large. The large pages of many topics would evict
-   * each other before their steps run. So each step loads those rows itself, within the read budget.
+   * It also caches the rows, unless they are large. With large rows, the pages of many topics would evict each other
+   * before their steps run. So the step that needs large rows loads them itself, within the read budget.
    */
   async readDelayedKeys(log: Log, from: KeyOf<'delayed'>) {
     const { store, state, steps } = this.#context;
@@ -265,8 +269,9 @@ export class Loader {
   }
 
   /**
-   * Whether a request waits for something that thousands of calls may wait for: another call's read or write. Without
-   * tenants, only a slow load counts, so that the calls of an embedded publisher keep their order.
+   * Whether a request waits for another call's read or write, which thousands of calls may share. Such a request may
+   * have to yield after its load. While no tenant is active, only a slow load counts as shared, because yielding could
+   * reorder the calls of an embedded publisher.
    */
   #isShared(request: LoadRequest): boolean {
     if (this.awaitsSlowLoad(request)) return true;
@@ -319,8 +324,8 @@ export class Loader {
   }
 
   /**
-   * Splits topics into batches. A tenant can make its reads of a remote store wait for seconds, and a call for another
-   * tenant's topic must not join such a batch (Q10). So while a tenant is active, each parent prefix gets its own.
+   * Splits topics into batches. On a remote store, each parent prefix gets its own batch while a tenant is active. One
+   * tenant's reads can queue for seconds, and a shared batch would delay the topics of other tenants (Q10).
    */
   #batchesOf(names: readonly string[]): readonly (readonly string[])[] {
     const { store, isTenantActive } = this.#context;
@@ -462,8 +467,9 @@ export class Loader {
   }
 
   /**
-   * Loads topics with their checkpoints, prefixes and open task ids. A batch can mix tenants, so no topic may hold it
-   * up. A topic whose open tasks are many, or take long to read, goes on loading in the background (`slow-loads.ts`).
+   * Loads a batch of topics with their checkpoints, prefixes and open task ids. A batch can mix tenants, so no topic
+   * may delay the others. If a topic's open tasks are many or slow to read, it goes on loading in the background
+   * (`slow-loads.ts`).
    * @param refused receives the topics that cannot load now, because too many slow loads are pending
    */
   async #loadTopics(names: readonly string[], refused: string[]): Promise<void> {
@@ -555,8 +561,8 @@ export class Loader {
   }
 
   /**
-   * Reads the prefix rows of topics, without making the prefixes resident. A prefix is evicted only with its last
-   * topic, so it would leak if its topics failed to load.
+   * Reads the prefix rows of topics, without making the prefixes resident. A resident prefix is evicted only together
+   * with its last topic, so it would stay in memory for ever if its topics failed to load.
    * @returns a lookup for the row of a prefix that is not resident. It returns null if there is no such row
    */
   async #readPrefixes(names: readonly string[]): Promise<RowOfPrefix> {

@@ -14,8 +14,8 @@ import type { Pin, RowCache } from '../state/row-cache.ts';
 import type { Loader } from './loader.ts';
 
 /**
- * How often a call may reload its rows after a broken pin (`Pin.isBroken`) before it fails. A call that loses several
- * topics at once fails sooner, because it probably names more topics than fit into memory.
+ * How often a call may reload its rows after a broken pin (`Pin.isBroken`) before it fails. The limit is lower if the
+ * call must reload several topics at once, because then it probably names more topics than fit into memory.
  */
 const MAX_BROKEN_PINS = { severalTopics: 2, otherwise: 20 };
 const DOES_NOT_FIT =
@@ -32,7 +32,7 @@ export class WorkingSet {
   /** The bytes of large rows that were loaded since the last wait for memory. */
   #loadedBytes = 0;
   #hasLoadedSlowly = false;
-  /** Whether the call has given up its pin after a slow load. The topic may then be evicted, and must load again. */
+  /** Whether the call has given up its pin after a slow load. If the topic is then evicted, that load must repeat. */
   #mayRepeatSlowLoad = false;
 
   /** @param maxBytes the maximum bytes of large rows to load */

@@ -22,8 +22,8 @@ import type { Feed } from './prefix-feed.ts';
 /** The maximum number of feeds that read at the same time: in all, and for one API key. */
 const CONCURRENT_STEPS = { all: 4, ofKey: 2 };
 /**
- * `bytes` is the most memory that a feed needs for one topic name. All feeds together may take `share` of the budget
- * for resident topics.
+ * The memory for the topic names that feeds hold. One name takes at most `bytes`. All feeds together may take `share`
+ * of the budget for resident topics.
  */
 const NAMES = { bytes: 660, share: 1 / 4 };
 /** The estimated memory of a feed without names: a fixed part, and the position of its scan in each shard. */
@@ -82,7 +82,7 @@ export class FeedCache {
   /** The feeds that pause between two reads, evicted ones too. */
   readonly #pausing = new CountsByKey();
   readonly #steps = new Semaphore(CONCURRENT_STEPS.all);
-  /** The capacity, in topic names. Names need their own budget, because feeds keep those of evicted topics. */
+  /** The capacity, in topic names. Names need their own budget, because a feed keeps the names of evicted topics. */
   readonly #capacity: number;
   /** The least size of a feed, in topic names. */
   readonly #emptySize: number;
@@ -224,7 +224,7 @@ export class FeedCache {
     return feed;
   }
 
-  /** Counts a feed that is not reading, as the most recently used one. */
+  /** Marks a feed that is not reading as the most recently used one, and updates its size. It may evict feeds. */
   #enlist(entry: Entry): void {
     this.#moveToBack(entry);
     this.#resize(entry, this.#sizeOf(entry.feed));
@@ -256,9 +256,9 @@ export class FeedCache {
   }
 
   /**
-   * Evicts the least recently used feeds until the rest fit (Q10). It begins with an API key that holds over half of
-   * the cache, so that this key cannot push out other feeds. Pinned feeds move to the back instead, until they have had
-   * their share of the cache.
+   * Evicts the least recently used feeds until the rest fit (Q10). If an API key holds over half of the cache, its
+   * feeds go first, so that it cannot push out the feeds of other keys. Pinned feeds are spared, up to a total of
+   * `PINNED_SHARE.all` of the cache.
    * @param kept a feed that the caller still needs
    */
   #makeRoom(kept: Entry): void {
@@ -275,8 +275,8 @@ export class FeedCache {
   }
 
   /**
-   * Returns the feeds that `of` may evict: first those of the API keys with the most feeds, the least recently used
-   * first. Each key keeps `TIERS` feeds, because a lease by priority needs one for each tier.
+   * Returns the feeds that `of` may evict, in eviction order. The API key with the most feeds loses its least recently
+   * used feed first. Each key keeps `TIERS` feeds, because a lease by priority needs one for each tier.
    */
   #surplusOf(feeds: readonly Feed[]): readonly Entry[] {
     const newestFirst = feeds.map((feed) => this.#entries.get(feed)!).sort((a, b) => b.usedAt - a.usedAt);

@@ -145,8 +145,8 @@ export class Feeder {
     // Otherwise a worker that prefetches with every second call would get the same order in all its other calls.
     const kind = isPrefetchOnly(selection) ? 'ahead' : '';
     const name = [kind, ...feeds.map((feed) => feed.name), ...(selection.names ?? [])].join('\n');
-    // A new counter starts at random. Otherwise a worker whose list changes with each call would always get the same
-    // order, and so would a worker whose counter other calls keep evicting.
+    // A new counter starts at random. A worker may get a new counter with each call, because its topics change or other
+    // calls evict its counter. With a fixed start, that worker would always get the same order.
     const call = this.#calls.get(name) ?? Math.floor(env.random() * 4);
     this.#calls.set(name, call);
     state.undo.afterDecision(() => this.#calls.set(name, call + 1));
@@ -227,7 +227,7 @@ export class Feeder {
    * - The last index read has found nothing, or the last round only few parked topics (`Feed.isOneOfFew`).
    * - All parked topics of the shard have been found.
    *
-   * A topic that has left a feed's queue with unused turns rejoins that queue, and that feed is ignored.
+   * If the topic has left a feed's queue with unused turns, it rejoins that queue. That feed then cannot unpark it.
    */
   admits(topic: Topic): boolean {
     const feeds = this.#feedsMissing(topic).filter((feed) => !feed.rejoin(topic));
@@ -294,16 +294,17 @@ export class Feeder {
     const [waiter] = scheduler.waiters.of(topic, 1 << lane);
     if (waiter === undefined) return null;
     const isSearched = this.#searches.values().some(({ feed }) => topic.startsWith(feed.prefix));
-    // A running search will wake the calls that wait for its prefix, but not a call that names the topic. If such a
-    // call exists, it is `waiter`, because `waiters.of` lists those calls first.
+    // A running search will wake the calls that wait for its prefix, but not a call that names the topic. It is enough
+    // to check the first waiter, because `waiters.of` lists the calls that name the topic first.
     return !isSearched || waiter.request.names?.includes(topic) ? waiter : null;
   }
 
   /**
    * Makes a request's feeds drop their queued topics, and reread their stored positions (`round-positions.ts`).
    *
-   * Call it when a lease call fails to read a feed's position in a shard. A lease of a queued topic updates that row,
-   * so every call would fail while the shard's topics stay queued. The feeds refill only from readable shards.
+   * Call it when a lease call fails to read a feed's stored position in a shard. Leasing a queued topic updates that
+   * position, so every call would fail while the shard's topics stay queued. The feeds refill only from readable
+   * shards.
    */
   resume(request: Request): void {
     const { scheduler, shards } = this.#engine;
@@ -406,8 +407,8 @@ export class Feeder {
   async #afterStep(feed: Feed, topics: number): Promise<void> {
     const { env, scheduler, topicScan } = this.#engine;
     if (feed.isComplete || this.#feeds.isPausing(feed)) return;
-    // Without a waiting call, the feed would only read ahead. Calls can start reads faster than pauses end, so this
-    // skips most such pauses. The others count for `checkRoom` (Q10).
+    // If no call waits, the feed pauses only in order to read ahead. Calls can start reads faster than pauses end, so
+    // `READ_AHEAD_SHARE` caps such pauses. Each pause that does take place counts towards `checkRoom` (Q10).
     const mayReadAhead = feed.line.size === 0 && this.#feeds.pausing < KNOBS.selections * READ_AHEAD_SHARE;
     if (!mayReadAhead && !scheduler.waiters.askFor(feed.prefix)) return;
     await this.#feeds.whilePausing(feed, topicScan.pause(feed.prefix));
@@ -418,8 +419,8 @@ export class Feeder {
   }
 
   /**
-   * Wakes the calls that wait for a feed, after its index read has found a topic. It wakes them even if other calls
-   * have emptied that topic, because only this feed's calls dequeue the topic and start the next read.
+   * Wakes the calls that wait for a feed, after its index read has found a topic. Other calls may have emptied that
+   * topic since. The feed's calls must still wake, because only they dequeue the topic and start the next read.
    *
    * Wakes one call first. Wakes the others only if no new read has begun after `KNOBS.wokenCallMs`.
    */

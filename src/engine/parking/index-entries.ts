@@ -77,8 +77,8 @@ export function waitingDueAt({ tier, scanCursor, nextId, wakeAt }: Omit<Checkpoi
 
 export class IndexEntries {
   /**
-   * True while `update` runs. It changes no task, so the engine skips `Scheduler.update` for the topics that it edits,
-   * unless they are parked.
+   * True while `update` runs. `update` changes no task, so the engine skips `Scheduler.update` for the edited topics.
+   * Parked topics still get that call.
    */
   isUpdating = false;
   readonly #engine: Context;
@@ -174,8 +174,8 @@ export class IndexEntries {
   }
 
   /**
-   * Replaces future times in a checkpoint with now. They occur if the clock was ahead. Loading a topic treats a future
-   * time as the present, so without this each load would restart a rate limit or a retention period.
+   * Replaces future times in a checkpoint with now. Such times occur if the clock was ahead. A load treats a future
+   * time as the present, so each load would otherwise restart a rate limit or a retention period.
    */
   #clampTimes(log: Log, now: number): void {
     const { state } = this.#engine;

@@ -26,7 +26,10 @@ import { withAvailableTopics } from './with-topics.ts';
 /** How many newly ready topics (`newcomers.ts`) one index read may queue, as a share of the topics that it loads. */
 const NEWCOMER_SHARE = 0.1;
 
-/** A round has found *few* parked topics if they are at most `KNOBS.fewTopics`, or this share of all that it has read. */
+/**
+ * A round has found *few* parked topics if their number is at most `KNOBS.fewTopics` (divided among the shards), or at
+ * most this share of the topics that the round has read.
+ */
 const FEW_SHARE = 1 / 32;
 
 /**
@@ -109,7 +112,7 @@ export class Feed {
   readonly #rounds = new Map<number, Round>();
   /** The topics that left the feed's queue with unused turns, usually because they hit a limit. See `rejoin`. */
   readonly #interrupted = new WeakMap<Topic, LineEntry>();
-  /** Like `emptySteps`, but a read that skips leasable topics also ends the run. The next round will find them. */
+  /** Like `emptySteps`, but also reset by a read that leaves probably leasable topics to the next round. */
   #unpromisingSteps = 0;
   /** Whether the topics that the scan skips as too new are likely to be leasable. `#readPage` loads a few to tell. */
   #areSkippedLeasable = true;
@@ -143,8 +146,8 @@ export class Feed {
   }
 
   /**
-   * Whether a topic is one of few parked topics, judging by the last round and the running one. The feeder then unparks
-   * it. Otherwise each of its turns would need another round, which reloads all blocked topics.
+   * Whether the last round and the running one have both found few parked topics in a topic's shard. If so, the feeder
+   * unparks the topic. Otherwise each of the topic's turns would need another round, which reloads all blocked topics.
    */
   isOneOfFew({ name, shard }: Topic): boolean {
     const round = this.#rounds.get(shard);
@@ -186,7 +189,8 @@ export class Feed {
         else search.unusable++;
       } else if (topic?.isInDecision) state.undo.afterDecision(() => this.#drop(name));
       else {
-        // Dequeues at once. Otherwise each cache miss would undo that, and the rerun would pass all such topics again.
+        // Dequeues now, not after the decision. A cache miss aborts the decision, so each rerun would otherwise have to
+        // pass the same topics again.
         this.#drop(name);
         this.#staleRun++;
       }
@@ -288,8 +292,8 @@ export class Feed {
     const { earlier = [], skipped = [] } = Object.groupBy(entries, (entry) =>
       this.#skips(round, entry) ? 'skipped' : 'earlier',
     );
-    // The next round will find the skipped topics that are parked. Workers could idle for minutes until then. So if the
-    // feed has no topic queued, it unparks up to `room` of them.
+    // The next round will find the skipped topics that are parked, but workers could idle for minutes until then. So if
+    // the feed has no topic queued, it unparks up to `room` of those topics now.
     const later = skipped.filter(({ topic }) => !unparked.has(topic));
     for (const { topic } of later) noteMissed(round, topic);
     const mayBeLeasable = (name: string) =>
@@ -331,8 +335,8 @@ export class Feed {
   }
 
   /**
-   * Reads the next index entries in the scope of a round. Through a run of entries that the round skips, it reads
-   * several pages at a time. Otherwise a publisher could add such entries faster than the round passes them.
+   * Reads the next index entries in the scope of a round. While the round skips whole pages (`#skips`), each step reads
+   * several pages. Otherwise a publisher could add new entries faster than the round skips them.
    */
   async #readEntries(shard: number, round: Round, limit: number): Promise<ActivePage> {
     const { state, store } = this.#engine;

@@ -7,7 +7,7 @@
  *
  * Reading an entry costs far less than loading its topic. So the look-ahead reads up to the present, keeps a fair
  * sample of the due timers, and loads those topics early. It stores nothing, and the timer reader still passes every
- * timer. So a dropped timer fires late, but is not lost.
+ * timer. So a timer that is left out of the sample fires late, but is not lost.
  */
 import pMap from 'p-map';
 import { inFairOrder } from '../../core/fair-line.ts';

@@ -2,16 +2,17 @@
  * The timer reader loads topics when their timers in the store are due. A loaded topic sets its timers in memory, and
  * the services do the work. So the reader need not know why a timer was set.
  *
- * It reads the timer index of each shard in order of time. A timer has *fired* once the reader has started a read that
- * covers its time. Its topic then stays resident until a commit has replaced or removed that timer. The
- * exception is a shed topic (`state/residents.ts`), whose timer lies beyond the pages that the reader has read.
+ * It reads the timer index of each shard in order of time, page by page. When a read starts, all due timers count as
+ * *fired*, even those on later pages. A resident topic with a fired timer normally stays in memory until a commit has
+ * replaced or removed that timer. While the reader has not reached the timer's page, the topic may still be shed
+ * (`state/residents.ts`), because reading that page will load the topic again.
  *
  * The reader stores its position as `timersFrom`, but never beyond a fired timer that is still in the index. So after a
  * crash, the next owner reads that timer again.
  *
- * If the store cannot read a topic now, the reader skips it and retries it later, so that the later timers fire. For
- * the same reason it waits only briefly for a slow load. While the reader lags, `timer-lookahead.ts` loads the due
- * topics of other tenants.
+ * One topic must not hold up the later timers. So the reader waits only briefly for a slow load. If the store cannot
+ * read a topic now, the reader skips the topic and retries later. While the reader lags behind one tenant's timers,
+ * `timer-lookahead.ts` loads the due topics of other tenants.
  */
 import { KNOBS } from '../../core/knobs.ts';
 import { compareTimers, firstTimerOf, type TimerEntry, type TimerPosition, toPosition } from '../../storage/indexes.ts';
@@ -43,7 +44,7 @@ interface ShardTimers {
   readonly enteredAt: number;
   /** The first timer that was not read yet. */
   position: TimerEntry;
-  /** Like `position`, but it includes the page of a running step. */
+  /** Like `position`, but a running step advances it before loading the topics of its page. */
   reached: TimerEntry;
   /** The time of the first timer whose topic could not be loaded. Infinity: there is none. */
   skippedAt: number;
@@ -182,7 +183,7 @@ export class TimerReader {
     return this.#timersOf(topic.shard)?.fired.has(topic) ?? false;
   }
 
-  /** Whether the reader may already have read a topic's timer. If not, that timer will load the topic. */
+  /** Whether the reader may already have read a topic's timer. If not, the reader will load the topic later. */
   hasReached(topic: Topic, timerAt = timerOf(topic)): boolean {
     const timers = this.#timersOf(topic.shard);
     return timers === undefined || compareTimers({ timerAt, topic: topic.name }, timers.reached) < 0;

@@ -68,9 +68,8 @@ export async function withAvailableTopics<A>(
 type UnloadedTopics = ReadonlyMap<string, Promise<boolean>>;
 
 /**
- * Loads the topics of due timers. A tenant can make its own loads wait for long, and must not delay the timers of
- * others with that (Q10). So while a tenant is active, topics load together only if they have the same parent prefix,
- * and the call waits for at most `KNOBS.slowLoadMs`.
+ * Loads the topics of due timers. One tenant's slow loads must not delay the timers of other tenants (Q10). So while a
+ * tenant is active, each parent prefix gets its own load, and the call waits for at most `KNOBS.slowLoadMs`.
  */
 export async function loadDueTopics(engine: ParkingContext, names: readonly string[]): Promise<UnloadedTopics> {
   if (!engine.env.isTenantActive?.()) return loadTogether(engine, names);

@@ -11,11 +11,9 @@ import { taskIdOf } from '../state/task-id.ts';
 import type { Topic } from '../state/topic.ts';
 import { rankingBelow } from './rank-by-prefix.ts';
 
-/**
- * A summary reads about `READ` dead letters in all, and at most `READ_OF_TOPIC` of one topic. It begins with the topics
- * that have the most.
- */
+/** The budget of a summary: about how many dead letters it reads. Topics with the most dead letters go first. */
 const READ = 5_000;
+/** About how many dead letters a summary reads of one topic. */
 const READ_OF_TOPIC = 1_000;
 /**
  * The number of dead letters to read of each recently failed topic, even when the budget `READ` is spent. So a large

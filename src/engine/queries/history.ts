@@ -23,7 +23,7 @@ interface Step {
 export interface Ring {
   /** The recorded time intervals, the oldest first. */
   readonly steps: readonly Step[];
-  /** A missing interval before this time means an idle queue. A later one may not be recorded or read yet. */
+  /** Before this time, a missing interval means an idle queue. After it, the row may not be written or read yet. */
   readonly knownUntil: number;
 }
 

@@ -36,7 +36,10 @@ import { existingTopic } from './topic-info.ts';
 
 /** The number of characters before the match, in a preview from the middle of a payload. */
 const LEAD_CHARACTERS = 30;
-/** Text can take two bytes for each byte of UTF-8, and a page parses or lower-cases a copy of it. */
+/**
+ * The memory to reserve for each stored byte of a large value. A string can take two bytes for each byte of UTF-8. A
+ * parsed or lower-cased copy doubles that.
+ */
 const MEMORY_PER_LARGE_BYTE = 4;
 
 /** The order of the list: the highest tier first, then the dead letters, then the delayed tasks. */
@@ -205,8 +208,8 @@ function addAll(engine: Engine, page: Page, rows: readonly AnyTask[]): Promise<n
 }
 
 /**
- * Loads the large payloads and results that the page needs. They may have changed since the task's row was read, so the
- * row is read again in the same decision.
+ * Loads the large payloads and results that the page needs. It reads each such task's row again in the same decision,
+ * because the task may have changed since `rows` was read.
  * @returns the rows in their order, with null for a task that has moved or was deleted
  */
 async function withLargeValues(engine: Engine, page: Page, rows: readonly AnyTask[]) {
@@ -240,7 +243,7 @@ function add(page: Page, task: AnyTask, now: number): boolean {
   return found.size >= page.limit || page.foundBytes >= ANSWER_BYTES;
 }
 
-/** The minimum length for a search text to match generated values, like trace ids. Shorter texts match by chance. */
+/** A search text shorter than this skips generated values, such as trace ids, because it would match them by chance. */
 const LONG_TEXT = 16;
 const TRACE_FIELDS: readonly string[] = ['traceparent', 'tracestate'];
 

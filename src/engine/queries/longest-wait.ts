@@ -1,6 +1,6 @@
 /**
  * A topic's longest wait is the time since its oldest ready task became ready. A checkpoint's `readySince` may be
- * earlier than that, because it is updated without reading the next task's row. So for an exact value, queries read the
+ * too early, because the engine updates it without reading the next task's row. So for an exact wait, queries read the
  * first tasks of the log.
  */
 import { TIERS } from '../../core/bounds.ts';

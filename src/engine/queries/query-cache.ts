@@ -35,7 +35,7 @@ interface Entry {
  * tenant run one after the other, so a tenant with many queries delays only its own answers.
  *
  * A result keeps its topics in the heap after their eviction, outside the memory budget. So the cache adds up the size
- * of those topics, and drops all results above `KNOBS.cachedResultBytes` (Q10).
+ * of those topics. When that sum exceeds `KNOBS.cachedResultBytes`, the cache drops all results (Q10).
  */
 export class QueryCache {
   readonly #monotonic: () => number;
@@ -58,8 +58,8 @@ export class QueryCache {
 
   /**
    * Returns a query's cached result, or scans for it.
-   * @param only the prefixes of the caller's API key. Null: all topics. `clearBelow` drops the result if its argument
-   * overlaps these prefixes. The default, an empty list, marks a result that all callers share and `clearBelow` keeps
+   * @param only the prefixes of the caller's API key, by which `clearBelow` selects results. Null: all topics.
+   * Empty (the default): all callers share the result, and `clearBelow` never drops it
    */
   async share<T>(query: string, scan: () => Promise<T>, only: readonly string[] | null = []): Promise<T> {
     const tenant = JSON.stringify(only);
@@ -120,7 +120,7 @@ export class QueryCache {
   }
 }
 
-/** Estimates the memory of a result, which consists of plain data and topics. Adds the topics to `topics` instead. */
+/** Estimates the memory of a result's plain data. It does not measure a `Topic`, but collects it in `topics`. */
 function bytesOf(value: unknown, topics: Set<Topic>): number {
   if (typeof value === 'string') return VALUE_BYTES + 2 * value.length;
   if (value instanceof Topic) topics.add(value);

@@ -23,7 +23,7 @@ export type KeyPrefixes = readonly string[] | null;
 
 /** The maximum number of topics that `largestTopics` returns: for tasks in any state, and for tasks in one state. */
 const MAX_LARGEST = { anyState: 5_000, oneState: 200 };
-/** Scans bypass the cache up to this many active topics, because they are short. */
+/** With at most this many active topics, a scan is short, so it bypasses the query cache. */
 const MAX_UNCACHED_TOPICS = 1_000;
 /**
  * The extra weight of a dead letter when a search ranks topics by size. A search for an id reads only the top topics,
@@ -51,7 +51,10 @@ function weightOf(topic: Topic, state: TaskState | undefined): number {
     : rows - counts.ready - counts.leased - counts.dead;
 }
 
-/** Samples the topics below a prefix. Returns those with the most tasks in a state, and how many have such tasks. */
+/**
+ * Samples the topics below a prefix, and returns those with the most tasks in a state. `count` is the number of sampled
+ * topics that have such tasks.
+ */
 export const largestTopics = (engine: Engine, prefix: string, only: KeyPrefixes, state: TaskState | undefined) =>
   cachedScan(engine, ['largest', prefix, state], only, async () => {
     const best = new TopK<Topic>(state === undefined ? MAX_LARGEST.anyState : MAX_LARGEST.oneState);

@@ -19,11 +19,14 @@ import { frontOf, readySinceOf, waitingSince } from './longest-wait.ts';
 
 /** The number of topics that `busiest` returns. */
 const BUSIEST = 20;
-/** How many topics a list loads at once while a tenant is active, so that its calls wait behind few reads (Q10). */
+/** How many topics a list loads at once while a tenant is active. The tenant then waits behind few reads (Q10). */
 const LISTED_PER_STEP = 20;
 /** The maximum number of open task ids that `cursors` lists for each priority. */
 const OPEN_SHOWN = 100;
-/** `cursors` sorts only this many open ids. The first are the lowest, because first leases follow id order. */
+/**
+ * `cursors` sorts only this many ids from the start of `log.open`. These are the lowest open ids, because tasks get
+ * their first lease in id order.
+ */
 const OPEN_SORTED = 10_000;
 
 /** Describes a topic or a prefix. @throws QueueError `topic-not-found` if the topic never had a task or a setting */

@@ -13,7 +13,11 @@ import type { State } from '../state/state.ts';
 import type { Topic } from '../state/topic.ts';
 import { TopK } from '../util/top-k.ts';
 
-/** The longest slice of a scan between two pauses: as a multiple of `KNOBS.scanSliceTopics`, and in time. */
+/**
+ * The limits of one slice of a scan.
+ * - `factor`: a slice visits at most this many times `KNOBS.scanSliceTopics` topics
+ * - `ms`: a slice ends early once it has run this long
+ */
 const MAX_SLICE = { factor: 100, ms: 3 };
 /**
  * After a pause, a scan visits this many topics for each millisecond that other work took during the pause. So a scan

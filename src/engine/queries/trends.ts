@@ -12,9 +12,9 @@ const HOUR_MS = 3_600_000;
 const DAY_MS = 24 * HOUR_MS;
 
 /**
- * The size of the sample of a topic's or prefix's latest work. Ten-minute intervals are added, newest first, until they
- * hold `attempts` attempts or span `withinMs`. A sample of fixed duration would show a slowdown late, because the many
- * earlier fast attempts would outnumber the few slow ones.
+ * The size of the sample of a scope's latest work. `latestWork` adds ten-minute intervals, newest first, until the
+ * sample holds `attempts` attempts or spans `withinMs`. A sample of fixed duration would show a slowdown late, because
+ * the many earlier fast attempts would outnumber the few slow ones.
  */
 const LATEST = { attempts: 100, withinMs: TREND_MS };
 /**
@@ -96,8 +96,8 @@ const hasRuns = ({ run }: ScopeEvents): boolean => run.length > 0;
  * @returns undefined if no interval has a finished attempt
  */
 function latestWork(all: readonly Step[], lastEnded: number, enough: number): LatestWork | undefined {
-  // Leaves out the current interval, because it has only partly passed and one batch could dominate it. That interval
-  // counts only if no other one within `LATEST.withinMs` has attempts.
+  // Leaves out the current interval, because it has only partly passed and one batch could dominate it. But if no
+  // complete interval within `LATEST.withinMs` has attempts, the sample uses the current interval.
   const ended = all.filter(({ startsAt }) => startsAt <= lastEnded);
   const steps = ended.some((step) => hasRuns(step) && step.startsAt > lastEnded - LATEST.withinMs) ? ended : all;
   const newestFirst = steps.toSorted((a, b) => b.startsAt - a.startsAt);

@@ -27,7 +27,7 @@ export async function waitForTask(
     const found = state.topic(checkTopic(name));
     return isSettledState(stateOf(found, find(state, found, id, env.now()), env.now()));
   };
-  // Skips the wait for a commit (`needsCommit`) if the task is settled, because `getTask` below waits for it.
+  // For a settled task, `check` does not wait for the commit (`needsCommit`), because `getTask` below does.
   const check = () => engine.execute(isSettled, (settled) => !settled);
   // Calls `getTask` only after the wait. A parsed task held during the wait would use memory outside any budget (Q10).
   await events.until(name, [String(id).slice(0, ULID_LENGTH)], ms, signal, check, Boolean);

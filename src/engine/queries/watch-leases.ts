@@ -26,7 +26,10 @@ interface Watched extends LeaseToken {
 type Why = { readonly cause: EndCause; readonly detail: string };
 const LOST: Why = { cause: 'lease-lost', detail: ERROR_CODES['lease-lost'] };
 
-/** The limit on all `detail` texts of an answer. Many leases can end at once, each with up to 1,024 characters. */
+/**
+ * The limit on the total length of an answer's `detail` texts. Many leases can end at once, and each text can quote a
+ * reason of 1,024 characters.
+ */
 const DETAIL_CHARACTERS = 64 * 1024;
 
 export async function watchLeases(

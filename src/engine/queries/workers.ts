@@ -36,7 +36,7 @@ async function eachLease({ leases, topicScan }: Engine, visit: (lease: Lease) =>
 /**
  * Calls `decide` on the task row of each lease, in steps. It skips topics that are quarantined or have another owner
  * now. If a row is unreadable, it quarantines that topic.
- * @throws TopicsUnavailableError, after it has decided on the other topics
+ * @throws TopicsUnavailableError if a topic is unavailable, but only after `decide` has run for the other topics
  */
 async function mapLeasedRows<A>(engine: Engine, leases: readonly Lease[], decide: (row: TaskRow) => A): Promise<A[]> {
   const { state } = engine;
@@ -107,7 +107,7 @@ export const workers = (engine: Engine): Promise<WorkerList> =>
 /**
  * Expires all leases of a worker now.
  * @param leasedUntil spares the leases that began after this time
- * @throws QueueError `busy` if some leases may not be loaded yet. It has then expired the others
+ * @throws QueueError `busy` if some leases may not be loaded yet. The call still expires the loaded ones
  */
 export async function endLeases(
   engine: Engine,
@@ -122,7 +122,7 @@ export async function endLeases(
     if (lease.worker === worker && (only === null || mayUse(only, lease.topic))) leased.push(lease);
   });
   await expireLeases(engine, leased, (row) => row.worker === worker && row.leasedAt! <= leasedUntil);
-  // Waits for a commit even if no lease was found, because the settlement that ended one may not be durable yet.
+  // Waits for a commit even if no lease was found: a lease may be absent due to a settlement that is not durable yet.
   await engine.execute(checkRollback);
   if (isRecovering) throw new QueueError('busy', 'The server is still loading the leases of its topics. Try again.');
 }

@@ -14,15 +14,15 @@ import type { GroupCommit } from '../writing/group-commit.ts';
 
 const LEASE_GRACE_MS = 10_000;
 /**
- * Limits how long repeated outages can keep an overdue lease alive. Each second with a successful commit was a chance
- * to extend the lease. After this many such seconds, further outages give that lease no grace. Otherwise a dead worker
- * would keep its task for as long as the store is flaky.
+ * Limits how long repeated outages can keep an overdue lease alive. A *working second* has a successful commit, so the
+ * worker could have extended its lease then. Once a lease has been overdue for this many working seconds, further
+ * outages give it no grace. Otherwise a dead worker would keep its task for as long as the store is flaky.
  */
 const WORKING_SECONDS = 40;
 /**
- * Replaces `WORKING_SECONDS` for the completion scanner, so that the lease reaper handles an overdue lease first. The
- * reaper may sleep until a grace period ends. Without the extra margin, the scanner could report the lease as stalled
- * while the reaper still sleeps.
+ * The completion scanner's limit. It is larger than `WORKING_SECONDS` by two grace periods, so that the lease reaper
+ * handles an overdue lease first. The reaper may sleep until a grace period ends. With the same limit for both, the
+ * scanner could report the lease as stalled while the reaper still sleeps.
  */
 export const SCANNER_WORKING_SECONDS = WORKING_SECONDS + (2 * LEASE_GRACE_MS) / 1_000;
 /** The size limit of each of the caches `#refusedAt` and `#evictedAt`. */

@@ -101,9 +101,9 @@ export class LeaseIndex {
     return this.#size - (this.#size > mostPerKey ? this.#beyond('count', mostPerKey) : 0);
   }
 
-  /** The total by which API keys exceed `most` pinned bytes each. */
+  /** Sums up the pinned bytes that each API key has beyond `most`. */
   pinnedBytesBeyond(most: number): number {
-    // The keys' parts overlap if they share topics, so their sum can be too high.
+    // A shared topic counts for each of its keys, so the sum can be too high. `pinnedBytes - most` caps it.
     return this.pinnedBytes > most ? Math.min(this.pinnedBytes - most, this.#beyond('bytes', most)) : 0;
   }
 

@@ -3,8 +3,8 @@
  * them (Q8).
  *
  * The order is a weighted round robin: a topic gets `weight` turns in a row, and then goes to the back. `Topic.rank` is
- * its position. A call that excludes some of the topic's ready tiers sends only its own tiers to the back (`Log.rank`).
- * Otherwise a worker for urgent tasks would starve the other tasks of that topic.
+ * its position. If a call asks for only some of the topic's ready tiers, the topic goes to the back only in those tiers
+ * (`Log.rank`). Otherwise a worker for urgent tasks would starve the other tasks of that topic.
  *
  * The topics of each tier are kept in search trees sorted by name, so the topics of a prefix form one range. A lease
  * call thus finds each topic in logarithmic time, whichever names or prefixes it asks for.
@@ -84,7 +84,7 @@ export class ReadyTopics {
     return (topic.readyTrees & ~treesOf(topic)) !== 0;
   }
 
-  /** Removes a topic. It loses its round-robin position, unless it has used only some of its `weight` turns. */
+  /** Removes a topic. It keeps its round-robin position only if it is partway through its `weight` turns. */
   delete(topic: Topic): void {
     this.suspend(topic);
     if (topic.turnsTaken === 0) topic.rank = NO_RANK;

@@ -45,8 +45,8 @@ function hasOpenMark(log: Log, settledAt: number): boolean {
 }
 
 /**
- * The first id whose segment stays, even if its tasks are settled behind an open task. The last task of a log always
- * stays, because a load takes its absence for damage.
+ * Between the cursors, only segments that lie wholly below this id may be deleted. So the segment of the log's last
+ * task stays, even if all its tasks are settled. A load would take the absence of that task for damage.
  */
 export const keptFrom = ({ scanCursor, nextId }: Pick<Log, 'scanCursor' | 'nextId'>): number =>
   Math.min(scanCursor, nextId - 1);

@@ -214,8 +214,8 @@ export class Scheduler {
   }
 
   /**
-   * Makes lease calls skip topics for a moment, because their rows are unavailable. Otherwise they would stay at the
-   * front of the round robin, and each lease call would fail at them.
+   * Makes lease calls skip topics for a moment, because the topics' rows are unavailable. Otherwise these topics would
+   * stay at the front of the round robin, and make each lease call fail.
    */
   backOff(names: Iterable<string>): void {
     for (const name of names) {

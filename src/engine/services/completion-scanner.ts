@@ -29,7 +29,7 @@ import { PeriodicJob } from './periodic-job.ts';
 import { changeSlice, ownedSlices } from './scanner-progress.ts';
 import type { Service, ServiceContext } from './service.ts';
 
-/** The maximum delay before the first page after a start, and before the retry of a failed page. */
+/** The pause before the first page, and after a failed page. If `intervalMs` is shorter, that is the pause. */
 const START_DELAY_MS = 10_000;
 
 /** The cost of one query against `rowsPerSecond`. A query takes about the CPU time of this many rows of a page. */
@@ -190,9 +190,9 @@ export class CompletionScanner implements Service {
   }
 
   /**
-   * Looks for an overdue delayed task that the promoter would miss, because it is due before the log's `wakeAt`. On
-   * Cassandra, tombstones can leave the first page empty. The scanner then reads further pages only if `wakeAt` is
-   * null, because in that case the promoter would miss every delayed task of the log.
+   * Looks for an overdue delayed task that the promoter would miss, because the task is due before the log's `wakeAt`.
+   * Normally reads only the first page, although tombstones on Cassandra can leave that page empty. If `wakeAt` is
+   * null, the promoter would miss every delayed task, so the scanner reads on past empty pages.
    */
   async #readFirstDelayed(log: CheckpointRow): Promise<Findings> {
     const { loader, env } = this.#context.engine;
@@ -236,9 +236,9 @@ export class CompletionScanner implements Service {
 }
 
 /**
- * Returns the ranges of ids between a log's cursors that the scanner reads in one visit. If there are too many, it
- * takes the first range and a random sample. A later visit finds a stalled task outside the sample: in another sample,
- * or when the completion cursor reaches that task.
+ * Returns the ranges of ids between a log's cursors that the scanner reads in one pass. If there are too many ranges,
+ * it returns the first and a random sample. A stalled task outside the sample is found in a later pass: in another
+ * sample, or when the completion cursor reaches that task.
  */
 function rangesToRead(log: CheckpointRow, random: () => number): readonly { from: number; to: number }[] {
   const size = stepSize(log, log.completionCursor);

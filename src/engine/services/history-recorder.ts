@@ -13,7 +13,7 @@ import { busiest, loadOf, noEvents, RECORDED, sumByScope } from '../history/scop
 import { backlogs } from '../queries/history.ts';
 import type { ServiceContext } from './service.ts';
 
-/** How many topics, and how many prefixes, are counted only in memory because the history row is full. */
+/** The limit for `Draft.runnersUp`: this many topics, and as many prefixes. */
 const RUNNERS_UP = 200;
 /** The factor by which each entry of `HistoryRecorder.#weights` decays every ten seconds. */
 const DECAY = 0.9;
@@ -40,8 +40,8 @@ interface Draft {
 export class HistoryRecorder {
   readonly #engine: Engine;
   /**
-   * Runs a call, and makes a stopping queue wait for it. It wraps only calls to the store, not calls to other servers,
-   * because those may be dead.
+   * Runs a call, and makes a stopping queue wait for it. Use it only for calls to the store. A call to another server
+   * could hold up the stop, because that server may be dead.
    */
   readonly #run: ServiceContext['run'];
   readonly #servers: Pick<Queue, 'recentEvents' | 'backlogs'>;

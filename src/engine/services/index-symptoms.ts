@@ -15,8 +15,8 @@ import { dueTime } from '../state/task-row.ts';
 import { areMarksAhead } from '../state/trim-marks.ts';
 
 /**
- * A log's timer counts as correct if it is due within this time. It will soon load the topic anyway, and a clock jump
- * may have made it late.
+ * A log's timer counts as correct if it is due within this time, even if the log's work is due earlier. A clock jump
+ * may have caused the difference, and the timer will soon load the topic anyway.
  */
 const DISTANT_TIMER_MS = 180_000;
 
@@ -146,9 +146,10 @@ function isLost(engine: Engine, log: CheckpointRow, readsTimers: (shard: number)
 }
 
 /**
- * Like `isMissedByFeeder`, when only the inherited settings are known. The topic's own settings could lift any
- * inherited limit except a pause. So this check assumes the default settings, which have no limits. It keeps the
- * inherited settings if they pause the topic, or if a timer will soon load the topic anyway.
+ * Like `isMissedByFeeder`, but before the topic's own settings are read. Those could lift any inherited limit, so this
+ * check assumes the default settings, which have no limits. It uses the inherited settings in two cases:
+ * - They pause the topic. The topic's own settings cannot lift that pause.
+ * - A timer will soon load the topic anyway.
  */
 function mayBeMissedByFeeder(engine: Engine, stored: StoredLog): boolean {
   const { log, settings } = stored;

@@ -58,8 +58,8 @@ export class KeyedJob implements Service, SystemTimer {
   /** How often each key has failed in a row. */
   readonly #failures = new Map<string, number>();
   /**
-   * The retry timers of failed keys. `has(key)` checks these timers directly, so that the rescuer notices if a bug
-   * loses a timer.
+   * The retry timers of failed keys. They are the only record of a back-off. So if a bug loses a timer, `has(key)`
+   * becomes false, and the rescuer notices that no job is handling the key.
    */
   readonly #retries: TimerQueue<string>;
   /** The scheduled start of waiting keys, with the monotonic time at which it was requested. */

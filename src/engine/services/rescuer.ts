@@ -27,7 +27,7 @@ import { handleDeadline } from './lease-reaper.ts';
 import { countRepair } from './scanner-progress.ts';
 import type { ServiceContext } from './service.ts';
 
-/** The pause before a symptom is checked again. It exceeds one second, which timers may need to notice a clock jump. */
+/** The pause before a symptom is checked again. Must exceed the second that timers may need to notice a clock jump. */
 const CONFIRM_MS = 3_000;
 
 const SURPLUS_ROWS = 'found more delayed tasks than the checkpoint counts; skipped the overdue ones. Run ebbmark audit';
@@ -199,15 +199,19 @@ export class Rescuer {
         queue.clear(topic.name);
         job.add([topic.name]);
       };
-      // The rescuer repairs only if two checks find the same `evidence`. `timer` is good evidence, because a healthy
-      // job replaces it at each step. `at` is only the fallback, because it stays the same during a long deletion.
+      // The rescuer repairs only if two checks find the same `evidence`, so a healthy job must change it. Each step
+      // replaces `timer`, but `at` stays the same during a long deletion. So `at` is only the fallback.
       return [{ kind: 'timers', topic: topic.name, what, evidence: [topic, timer ?? at], repair }];
     });
   }
 
   /**
-   * Finds a lost wake-up: a topic with a leasable task is missing from the ready topics, the feeder has passed over it,
-   * or a worker still waits for it. Also finds the opposite: a topic without tasks is among the ready topics.
+   * Finds a lost wake-up. The topic has a leasable task, and one of these is true:
+   * - The topic is not parked, but missing from the ready topics.
+   * - The topic is parked, and the feeder has passed over it.
+   * - A worker still waits for the topic.
+   *
+   * Also finds the opposite fault: a topic without ready tasks is among the ready topics.
    */
   #wakeUpSymptoms(log: Log): readonly Symptom[] {
     const { topic } = log;
@@ -319,8 +323,8 @@ export class Rescuer {
       const log = this.#logHiding(key);
       // The count is exact only if the log has not changed meanwhile. Otherwise the next pass tries again.
       if (log?.version !== version || state.changedTopics.has(log.topic)) return false;
-      // Refuses the repair if there are uncounted rows. The store may have lost the deletion of an ended task, which
-      // must not run.
+      // Refuses the repair if the store has more rows than the checkpoint counts. A surplus row may be an ended task
+      // whose deletion the store has lost, and such a task must not run.
       if (stored > log.delayed) {
         state.undo.afterDecision(() => warn({ topic: key.topic, stored, counted: log.delayed }, SURPLUS_ROWS));
         return false;

@@ -88,8 +88,8 @@ function expireStep(
 ): Progress | null {
   const now = engine.env.now();
   const from = Math.max(start.from, log.scanCursor);
-  // A function, because the log can grow during the step: an expired task releases the debounced task that has waited
-  // for it.
+  // `blockEnd` is a function, because `log.nextId` can grow during the step. Expiring a task releases any debounced
+  // task that was waiting for it.
   const blockEnd = (): number => Math.min((block + 1) * KNOBS.stepRows, log.nextId);
   const to = Math.min(blockEnd(), from + maxRows, from + stepSize(log, from, engine.steps));
   const due: TaskRow[] = [];

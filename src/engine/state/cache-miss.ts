@@ -64,8 +64,9 @@ export class CacheMiss {
 }
 
 /**
- * The first topic or schedule whose rows these requests ask for. Empty: the rows belong to neither. For a batch of
- * topics it is their common prefix, so that a batch of several tenants never waits in the queue of one (Q10).
+ * Returns the name of the first topic or schedule whose rows the requests ask for. Empty: the rows belong to neither.
+ * For a batch of topics, returns their common prefix. So a batch that spans several tenants never waits in the queue of
+ * a single tenant (Q10).
  */
 export function topicOf(requests: readonly LoadRequest[]): string {
   const topics = requests.flatMap((request) => ('topic' in request ? request.topic : []));
@@ -92,7 +93,7 @@ export function forAll<I, R>(items: readonly I[], decide: (item: I, index: numbe
       // Ignores errors after the first cache miss. The item that missed may have left half-done changes, which can make
       // later items fail. A real error is thrown again when the decision reruns.
       else if (requests.length === 0) throw error;
-      // Stops at the limit of the decision, because each further item could cost as much as those before (Q10).
+      // Stops once the decision is too large, because each further item could cost as much as those before (Q10).
       else if (error instanceof DecisionTooLargeError) throw new CacheMiss(requests);
       return undefined as never;
     }

@@ -65,7 +65,8 @@ export function advanceCursors(state: State, log: Log, draft = state.edit(log)):
   while (canAdvanceScan(log)) draft.scanCursor++;
   draft.completionCursor = Math.min(log.scanCursor, log.open?.lowestFrom(log.completionCursor) ?? log.scanCursor);
   if (log.scanCursor < log.nextId) {
-    // Drops the expiry times of the passed blocks. With a long time to live, they would pile up (Q10).
+    // Drops the expiry times of blocks that the scan cursor has passed. With a long time to live, those entries would
+    // pile up (Q10).
     for (let block = blockOf(from); block < blockOf(log.scanCursor); block++) log.expiries?.delete(block, state.undo);
     return;
   }
@@ -86,7 +87,7 @@ export const countNameOf = (row: TaskRow): 'ready' | 'delayed' | 'leased' =>
 
 const PURGED_COUNTS = { ready: 'purgedReady', delayed: 'purgedDelayed', leased: 'purgedLeased' } as const;
 
-/** Returns the checkpoint column in which a purged task is counted too, until it is cancelled. */
+/** Returns the checkpoint column that counts a purged task until it is cancelled, in addition to `countNameOf`. */
 export const purgedCountOf = (row: TaskRow) => PURGED_COUNTS[countNameOf(row)];
 
 function count(draft: CheckpointDraft, topic: Topic, row: TaskRow, by: 1 | -1): void {
@@ -112,7 +113,7 @@ export function trackSize(
 function trackTimes(draft: CheckpointDraft, before: TaskRow | null, after: TaskRow): void {
   if (draft.ready === 0) draft.readySince = null;
   else if (draft.readySince === null) draft.readySince = after.changedAt;
-  // When the task at the scan cursor is leased or updated, `readySince` advances to the time when it became ready.
+  // When the task at the scan cursor is leased or updated, `readySince` advances to the time that task became ready.
   // Moves and expiries are ignored: they need no worker, so they would make a stuck log look healthy.
   else if (
     before?.id === draft.scanCursor &&

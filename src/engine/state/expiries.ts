@@ -11,9 +11,9 @@ interface UnreadBlocks {
 }
 
 export class Expiries extends Deadlines {
-  /** A range instead of an entry for each block, because a log can have millions of them (Q10). Null: there are none. */
+  /** The unread blocks. Null: none. They are kept as one range, because a log can have millions of blocks (Q10). */
   unread: UnreadBlocks | null;
-  /** A cached stack of the due blocks that the last search has found, and that are still unread. */
+  /** A stack of the due blocks that `nextBlock` found in its last search, and has not returned yet. */
   #pending: number[] = [];
 
   constructor(unread: UnreadBlocks | null = null) {
@@ -36,8 +36,9 @@ export class Expiries extends Deadlines {
   }
 
   /**
-   * Returns the first unread block, or else the most overdue block of the last search. That block may no longer be due.
-   * One search serves many calls, because it scans all blocks (Q10).
+   * Returns the next block for the task expirer to read: the first of `unread`, or else the most overdue block. A
+   * search for due blocks scans all blocks, so its result serves many calls (Q10). A block from an earlier search may
+   * no longer be due.
    * @param first the block of the scan cursor. Earlier blocks need no read
    */
   nextBlock(now: number, first: number): number | undefined {
@@ -49,7 +50,7 @@ export class Expiries extends Deadlines {
   /**
    * Records the result of reading a block.
    * @param earliest Infinity: no task of the block expires
-   * @param first see `nextBlock`. A rollback may have lowered it since
+   * @param first the block of the scan cursor. After a rollback, it may be lower than the value that `nextBlock` got
    */
   finish(block: number, earliest: number, first: number, undo: UndoLog): void {
     this.set(block, earliest === Number.POSITIVE_INFINITY ? undefined : earliest, undo);

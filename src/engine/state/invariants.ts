@@ -60,8 +60,9 @@ export const areCursorsInOrder = ({ trimmed, completionCursor, scanCursor, nextI
   0 <= trimmed && trimmed <= completionCursor && completionCursor <= scanCursor && scanCursor <= nextId;
 
 /**
- * Whether a load must check that the last task of a log exists. A damaged `nextId` would make each walk over the log
- * endless. It is possible if the log is long, or if many ids after the scan cursor are not counted as ready.
+ * Whether a load must check that the last task of a log exists. A damaged, far too high `nextId` would make each walk
+ * over the log endless. Such damage is possible if the log is long, or if many ids after the scan cursor are not
+ * counted as ready.
  */
 export const mayEndEarly = ({ trimmed, scanCursor, nextId, ready }: Checkpoint): boolean =>
   nextId - trimmed > KNOBS.stepRows ** 2 || nextId - scanCursor - ready > KNOBS.stepRows;

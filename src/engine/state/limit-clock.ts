@@ -1,8 +1,11 @@
 import type { Environment } from '../../api/environment.ts';
 
-/** A smaller rise of the wall clock against the monotonic clock may be only rounding. It adds to the next rise. */
+/**
+ * The smallest gain of the wall clock on the monotonic clock that counts as a jump. A smaller gain may be only
+ * rounding, so it is carried over to the next reading.
+ */
 const MIN_JUMP_MS = 2;
-/** The clock forgets older jumps. A limit that began before a forgotten jump can end early by that jump. */
+/** How many jumps the clock remembers. A limit that began before a forgotten jump can end that much too early. */
 const MAX_JUMPS = 64;
 
 /**
@@ -27,19 +30,25 @@ export class LimitClock {
     return this.#env.monotonic();
   }
 
-  /** Returns `now`, for an event whose wall-clock time goes to the store. `pastTime` then notices any later jump. */
+  /**
+   * Like `now`, but also reads the wall clock, so that `pastTime` can tell which jumps came later. Use it for an event
+   * whose wall-clock time goes to the store.
+   */
   stamp(): number {
     return this.#read().now;
   }
 
-  /** Converts the stored time of a past event. A future time, from a clock that was ahead, counts as now. */
+  /** Converts a stored wall-clock time to monotonic time. A future time, from a clock that was ahead, counts as now. */
   pastTime(storedAt: number): number {
     const { wallTime, now } = this.#read();
     const jumpedMs = this.#jumps.reduce((sum, { after, ms }) => (storedAt <= after ? sum + ms : sum), 0);
     return now - Math.max(0, wallTime - storedAt - jumpedMs);
   }
 
-  /** Returns the settings with `blockedUntil` on this clock. It is a time of day, so it does follow a jump. */
+  /**
+   * Returns the settings with `blockedUntil` in monotonic time. Unlike the other limits, `blockedUntil` names a
+   * wall-clock time, so it follows jumps of the wall clock.
+   */
   convert<S extends { readonly blockedUntil: number | null }>(settings: S): S {
     if (settings.blockedUntil === null) return settings;
     return { ...settings, blockedUntil: settings.blockedUntil - this.#env.now() + this.now() };

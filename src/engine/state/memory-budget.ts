@@ -30,10 +30,11 @@ const SETTINGS_SHARE = { usual: 0.75, urgent: 1 };
 const KEY_PREFIX_SETTINGS = { bytes: 1_500_000, share: 1 / 32 };
 /**
  * Memory is overfull when resident topics take more than these multiples of their budget. Eviction runs only after a
- * commit, so it stops while commits fail. If memory is overfull then, the engine refuses to load more topics.
+ * commit, so it stops while commits fail. If memory is overfull then, the engine refuses to load more topics: for
+ * background jobs above `skippable`, and for calls above `needed`.
  *
- * The engine refuses background jobs at `skippable`, and calls at `needed`. If topics with due work fill the memory
- * beyond `skippable`, calls wait before they load topics, even if commits succeed (`loading/backpressure.ts`).
+ * Even while commits succeed, topics with due work can fill the memory beyond `skippable`. Calls then wait before they
+ * load topics (`loading/backpressure.ts`).
  */
 const OVERFULL_SHARE = { skippable: 1.25, needed: 1.5 };
 /**
@@ -91,7 +92,7 @@ export class MemoryBudget {
     return this.#residents.pinnedBytes >= this.#limitBytes / 2;
   }
 
-  /** Whether topics with due work take at least half of the budget. A few suffice, if they have many open tasks. */
+  /** Whether topics with due work take at least half of the budget. A few topics with many open tasks can do so. */
   get isTightOnDueWork(): boolean {
     return this.#residents.dueBytes >= this.#limitBytes / 2;
   }
@@ -103,16 +104,16 @@ export class MemoryBudget {
   }
 
   /**
-   * Whether topics with due work overfill the memory. Other causes must not delay loads: running calls free their
-   * topics when they end, and inherited leases need loads to be settled.
+   * Whether topics with due work overfill the memory. Loads must not wait if it is overfull for another reason. Running
+   * calls free their topics when they end. Leases inherited from another server cannot be settled without loads.
    */
   get isOverfullOfDueWork(): boolean {
     return this.isOverfull(true) && this.#residents.dueBytes >= this.#limitBytes * DUE_SHARE;
   }
 
   /**
-   * Checks that the topics with leases, which cannot be evicted, still fit into the budget. Each API key counts only up
-   * to a cap (`mostCountedOf`), until the memory is overfull.
+   * Checks that the topics with leases, which cannot be evicted, still fit into the budget. Each API key's leases count
+   * only up to a cap (`mostCountedOf`). If the uncapped total overfills the memory, the check fails anyway.
    * @throws QueueError `busy`
    */
   checkRoomForLeases(): void {

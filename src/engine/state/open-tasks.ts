@@ -121,8 +121,8 @@ export class OpenTasks extends Deadlines {
   /**
    * Computes `CheckpointRow.openRanges`: the ranges of ids that contain all open tasks. This needs a sort of all ids,
    * so it is done only after many tasks have been settled.
-   * @returns null if too few were settled. The previous value is still correct, because a settled task never opens
-   * again
+   * @returns null if too few were settled. The checkpoint's previous ranges are then still correct, because a settled
+   * task never opens again
    */
   ranges({ completionCursor, scanCursor }: Pick<CheckpointRow, 'completionCursor' | 'scanCursor'>): string | null {
     // `passed` and `#deletions` both estimate how many tasks were settled since the ranges were last computed.

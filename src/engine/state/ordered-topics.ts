@@ -1,5 +1,5 @@
 /**
- * An ordered topic (`ordered: true`) leases a task only after all earlier tasks are settled, or together with them.
+ * An ordered topic (`ordered: true`) leases a task only if each earlier task is settled, or is in the same lease call.
  *
  * All its tasks go into one log, whatever their priority, and are leased in the order of that log. A task enters the
  * log when it is enqueued, or when its delay is over. It keeps its place until it is settled, even during a back-off.

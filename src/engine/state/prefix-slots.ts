@@ -9,8 +9,8 @@ import { KNOBS } from '../../core/knobs.ts';
 import type { PrefixRow } from '../../storage/tables.ts';
 
 /**
- * The key of the row that counts the changes of the table `prefix`. Its version rises with each change of any other
- * row, so it equals the sum of their versions. Its column `recent` lists the latest of these changes.
+ * The key of the row that counts the changes of the table `prefix`. This row's version rises with each change of any
+ * other row, so it equals the sum of the other rows' versions. Its column `recent` lists the latest changes.
  */
 export const PREFIXES_VERSION = { slot: 0 };
 

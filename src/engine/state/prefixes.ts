@@ -67,7 +67,7 @@ export class Prefix {
   isHandedOver = false;
   /** The number of resident topics in the prefix. */
   residents = 0;
-  /** The number of pinned topics and pinned prefixes directly below the prefix. Above 0, it is pinned too. */
+  /** The number of pinned topics and pinned prefixes directly below the prefix. Any of them pins this prefix too. */
   pins = 0;
   /** Whether the running decision has changed the row. `State` owns this field. */
   isInDecision = false;

@@ -30,7 +30,10 @@ export class ReadBudget {
   readonly slowLoads = new ReadPool(KNOBS.readPoolBytes);
   /** Like `slowLoads`, for the topics that load together with their batch. No load waits for this pool. */
   readonly quickLoads = new ReadPool(KNOBS.readPoolBytes, SPARES.large);
-  /** The pool for the checkpoints of slow loads, also of those that wait for `slowLoads`. No load waits for it. */
+  /**
+   * The pool for the checkpoints of slow loads, including loads that wait for `slowLoads`. If this pool is full, a slow
+   * load is refused instead of waiting.
+   */
   readonly pendingLoads = new ReadPool(KNOBS.pendingLoadBytes, SPARES.large);
   /** The pool for the open tasks that the load of a topic reads. */
   readonly topics = new ReadPool(KNOBS.readPoolBytes);

@@ -5,16 +5,17 @@
  * A prefix that holds more than half of the pool is *dominant*. While the pool is full, reservations outside such
  * a prefix use a spare pool, and so never wait for it.
  *
- * There is one spare pool for each depth of prefixes. A tenant `a/` can fill the one of depth 2, with `a/x/` dominant
- * and reservations for `a/y/`. But `b/` then uses the one of depth 1.
+ * There is one spare pool for each prefix depth, so that one tenant cannot fill the spare pool that others need.
+ * Suppose `a/x/` is dominant, and so `a/` is too. Reservations for `a/y/` then use the spare pool of depth 2, and those
+ * for `b/` use the spare pool of depth 1.
  */
 import { PREFIX_DEPTH } from '../../core/bounds.ts';
 import { FairSemaphore } from '../../core/fair-semaphore.ts';
 import { prefixesOf } from './prefixes.ts';
 
 /**
- * The capacity of the spare pool of a depth, as a multiple of the main pool's. One reservation may exceed it. A pool
- * whose callers are refused instead of waiting needs `large` spares.
+ * The capacity of the spare pool at each depth, as a share of the main pool's capacity. A single reservation may exceed
+ * that capacity. Use `large` for a pool that refuses callers instead of making them wait (`tryReserve`).
  */
 export const SPARES = { small: () => 1 / 32, large: (depth: number) => [0, 1 / 2, 1 / 4][depth] ?? 1 / 32 };
 /**
@@ -73,7 +74,10 @@ export class ReadPool {
     return hasRoom ? this.reserve(topic, bytes).release : null;
   }
 
-  /** The spare pool for the shortest dominant prefix that is not among `own`, if there is one and `bytes` fit. */
+  /**
+   * Returns the spare pool at the depth of the shortest dominant prefix outside `own`, the caller's prefixes.
+   * Undefined: there is no such prefix, or `bytes` is too large for that pool.
+   */
   #spareFor(own: readonly string[], bytes: number): FairSemaphore | undefined {
     const depths = [...this.#dominant].filter(([prefix, depth]) => own[depth] !== prefix).map(([, depth]) => depth);
     const depth = Math.min(...depths);

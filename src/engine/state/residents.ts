@@ -41,7 +41,7 @@ export interface ResidentLimits {
   readonly spareTopics: number;
 }
 
-/** Whether a topic can be evicted now. `soon`: the next commit corrects its index entries, and it can go after that. */
+/** Whether a topic can be evicted now. `soon`: only after the next commit, which corrects the topic's index entries. */
 export type Verdict = 'yes' | 'soon' | 'no';
 
 export interface EvictionEvents {

@@ -24,7 +24,7 @@ export interface Pin {
   readonly end: () => void;
   /** Runs when the pin ends. */
   onEnd?: () => void;
-  /** Whether the cache has ended the pin, because it has meanwhile grown by `KNOBS.pinnedBytes`. */
+  /** Whether the cache has ended the pin early, because more than `KNOBS.pinnedBytes` were added while it lasted. */
   isBroken: boolean;
   readonly writes: number;
   readonly commits: number;
@@ -134,7 +134,8 @@ export class RowCache {
 
   /**
    * Removes from `#dirty` the rows that a rollback has restored to their stored version. Call it after each rollback. A
-   * rollback marks rows dirty in reverse order, and the next commit would list their new changes in that order.
+   * rollback marks rows dirty in reverse order. If they stayed in `#dirty`, the next commit would list later changes to
+   * these rows in that reverse order too.
    */
   cleanRestored(): void {
     for (const cached of this.#dirty) cached.isDirty = cached.row !== cached.stored;

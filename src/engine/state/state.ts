@@ -26,12 +26,12 @@ import { type UndoEntries, UndoLog } from './undo-log.ts';
 export type RowChange = Extract<Change, { readonly table: CachedTable }> & {
   /** Null: the row belongs to no topic. */
   readonly topic: Topic | null;
-  /**
-   * The values of `CacheEntry.stored` and `Residents.handovers` at the time of the change. A rollback restores
-   * `stored`. If `handovers` has risen since, a shard has gone to another server, so the rollback first checks that
-   * this server still owns the row.
-   */
+  /** The value of `CacheEntry.stored` at the time of the change. A rollback restores it. */
   readonly stored: Rows[CachedTable] | null;
+  /**
+   * The value of `Residents.handovers` at the time of the change. If it has risen since, a shard has gone to another
+   * server, so a rollback first checks that this server still owns the row.
+   */
   readonly handovers: number;
 };
 
@@ -156,7 +156,7 @@ export class State {
   }
 
   /**
-   * Builds the cache miss for these keys. If they are tasks of topics that are not resident, it asks for those topics
+   * Builds the cache miss for these keys. For tasks of topics that are not resident, the miss asks for the topics
    * instead, because tasks are cached in their topic.
    */
   #miss<T extends CachedTable>(table: T, keys: readonly KeyOf<T>[]): CacheMiss {

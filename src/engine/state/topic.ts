@@ -387,8 +387,8 @@ export class Topic {
   }
 
   /**
-   * Whether too many purged tasks precede the topic's next task for a lease call to cancel them. Lease calls then skip
-   * the topic. Otherwise a lease by priority would serve no lower tier of any topic until the purge ends.
+   * Whether more purged tasks precede the topic's next task than one lease call may cancel. Lease calls then skip the
+   * topic. Otherwise a lease by priority would serve no lower tier of any topic until the purge ends.
    */
   get isBehindPurge(): boolean {
     if (this.row?.purging !== 1) return false;

@@ -259,9 +259,9 @@ function settlePointers(state: State, task: AnyTask, now: number): void {
 }
 
 /**
- * Whether a task has survived a purge that freed its topic's message ids, and so keeps its id (Q6). A purge of a prefix
- * first purges each topic, and then raises `generation`. A task that is enqueued in between is not purged, but its
- * `message` row has the old `generation`.
+ * Whether a task has survived a purge that freed its topic's message ids, and so keeps its message id (Q6). A purge of
+ * a prefix first purges each topic, and then raises `generation`. A task that is enqueued in between is not purged, but
+ * its `message` row has the old `generation`.
  */
 const hasSurvived = (topic: Topic, pointer: MessageRow, task: AnyTask | null): boolean =>
   pointer.settledAt === null && pointer.generation < topic.generation && task?.era === topic.era;

@@ -16,7 +16,8 @@ export interface TrimMark {
   readonly to: number | null;
   /**
    * The segments that must not be deleted before this mark is due, in ascending order. Each lies above the completion
-   * cursor's segment, and had a task settled during the window. Merged ranges include other segments too.
+   * cursor's segment, and had a task settled during the window. If `withSegment` merges two ranges, the segments
+   * between them are kept too.
    */
   readonly kept: readonly SegmentRange[];
   /** After the retention has passed: the segments between the cursors that are yet to be deleted. Not stored. */
@@ -49,7 +50,9 @@ export function withSegment(ranges: readonly SegmentRange[], segment: number): r
   return sorted;
 }
 
-/** A mark's `to`. If the mark keeps segments, it is `[to, first, last, …, first, last]`: one pair for each range. */
+/**
+ * The stored form of a mark's `to` and `kept`: just `to`, or `[to, first, last, …]` with a pair for each kept range.
+ */
 type Position = number | readonly number[];
 
 /** Returns the value of `CheckpointRow.trimMarks`. It omits the last mark's `to`, which follows from the cursors. */

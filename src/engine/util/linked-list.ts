@@ -1,6 +1,6 @@
 /**
- * An intrusive doubly linked list, which keeps items in the order of their eviction. A Set would keep that order too,
- * but is slow to find its first item after many deletions.
+ * An intrusive doubly linked list. It orders items from oldest to newest, so that a cache can evict the oldest first.
+ * A Set would keep that order too, but is slow to find its first item after many deletions.
  */
 
 export interface Linked<T> {

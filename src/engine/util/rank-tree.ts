@@ -86,8 +86,9 @@ export class RankSearch<T extends Named> {
   }
 
   /**
-   * Walks down to the first (`outer` is left) or last name with the prefix, and adds the matching nodes. It also adds
-   * each match's `inner` subtree unchecked: those names lie between two matches, so they match too.
+   * Walks down to one end of the range of names with the prefix, and adds the matching nodes. It also adds each match's
+   * `inner` subtree unchecked: those names lie between two matches, so they match too.
+   * @param outer `left` walks to the first name of the range, `right` to the last
    */
   #addEdge(from: Node<T> | null, prefix: string, outer: 'left' | 'right', inner: 'left' | 'right'): void {
     for (let node = from; node !== null;) {

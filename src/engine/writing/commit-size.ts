@@ -18,7 +18,7 @@ export const MAX_WRITTEN_BYTES = 10 * 1024 * 1024;
 const ROW_BYTES = 300;
 /** The estimated size of a checkpoint, or of the sums of a prefix. */
 const COUNTS_BYTES = 150;
-/** This fraction of a step's byte limit, in rewritten large rows, fills a local commit. It is then sent at once. */
+/** A local commit is full, and is sent at once, when its rewritten large rows reach this share of a step's bytes. */
 const FULL_COMMIT_OF_STEP = 1 / 2;
 /** This many new tasks in different topics fill a local commit. It is then sent at once. */
 const SCATTERED_TASKS = 150;
@@ -37,7 +37,7 @@ export function decisionBytes({ changedRows, editedNames }: State): number {
   return editedNames.reduce((bytes, name) => bytes + COUNTS_BYTES + jsonBytes(name), inlineBytesOf(changedRows));
 }
 
-/** The size of the new content that the latest decision's commit must write, because it is too small to write ahead. */
+/** The size of the latest decision's new content that is too small to write ahead, and so goes into the commit. */
 export const commitContentBytes = ({ changedRows }: State): number =>
   newContentBytes(changedRows, KNOBS.writeAheadBytes);
 

@@ -15,8 +15,8 @@ import { contentBytes, type Task, type TaskRow } from '../../storage/tables.ts';
 import { CacheMiss, type WriteRequest } from '../state/cache-miss.ts';
 
 /**
- * On a remote store, a call with large content fails if it has waited this long behind earlier calls. Otherwise a slow
- * store would make the calls of a log wait without a bound.
+ * On a remote store, a call with large content fails if it has waited this long behind earlier calls. Otherwise, on a
+ * slow store, the calls that append to one log could wait without a bound.
  */
 const MAX_WAIT_MS = 10_000;
 

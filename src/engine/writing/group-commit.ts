@@ -23,8 +23,8 @@ const STORE_LATE_MS = 2_000;
  */
 const FAILING_MS = 5_000;
 /**
- * How many full commits may be unconfirmed before `isBehind` is true. `besideTenants` applies while a tenant is active,
- * to keep its calls fast. It costs throughput, because each throttled decision runs twice.
+ * How many full commits may be unconfirmed before `isBehind` is true. The lower limit, `besideTenants`, applies while a
+ * tenant is active, to keep its calls fast. That limit costs throughput, because each throttled decision runs twice.
  */
 const BACKLOG_COMMITS = { besideTenants: 2, usual: 16 };
 
@@ -106,7 +106,7 @@ export class GroupCommit {
     return this.isRemote && oldest !== undefined && this.#env.monotonic() - oldest.sentAt > STORE_LATE_MS;
   }
 
-  /** Like `isLate`, but false while the store still confirms earlier commits. It is then only slow. */
+  /** Whether the store is late (`isLate`) and has confirmed no commit for `STORE_LATE_MS`: down, not only slow. */
   get isSilent(): boolean {
     return this.isLate && this.#env.monotonic() - this.#confirmedAt > STORE_LATE_MS;
   }
@@ -139,7 +139,8 @@ export class GroupCommit {
   }
 
   /**
-   * Guards long work that reads memory between decisions against a rollback, which can restore rows that it skipped.
+   * Lets long work detect a rollback. Such work reads memory between decisions, and may skip rows that a rollback later
+   * restores.
    * @returns a check for the work's last decision. It throws StoreUnavailableError if a rollback has happened since
    */
   watchForRollback(): () => void {

@@ -77,18 +77,19 @@ export class WriteThrottle {
     return commits.isBehind || (store.isBehind?.() ?? false);
   }
 
-  /** Checks the running decision. @throws Throttled */
+  /** Aborts the running decision if it must wait for its turn. @throws Throttled */
   guard(): void {
-    // Queues behind earlier decisions even without a backlog. Otherwise new calls would starve them, because callers
-    // send their next call just as a commit ends.
+    // Queues behind waiting decisions even without a backlog. Otherwise new calls would starve the waiting ones,
+    // because callers send their next call just as a commit ends.
     const write = this.#waiting > 0 || this.#hasBacklog ? writeOf(this.#engine.state) : null;
     if (write !== null) throw new Throttled(write);
   }
 
   /**
-   * Waits until a decision may run again, without `guard`.
+   * Waits until a throttled decision may run again. That run must skip `guard`.
    * @param isLongWork see `ExecuteOptions`
-   * @returns a function that ends the last turn. Call it after that run, so that the next turn sees its changes
+   * @returns a function that ends the decision's last turn. Call it after the run, so that the next turn sees the
+   * decision's changes
    * @throws the errors of `#checkMayWait`
    */
   admit(write: Write, isLongWork: boolean): Promise<() => void> {
@@ -124,8 +125,11 @@ export class WriteThrottle {
   }
 
   /**
-   * @throws QueueError `busy` after the deadline, and `shutting-down` because a stop has little time for the backlog.
-   * StoreUnavailableError in a long outage
+   * Checks that a decision may keep waiting during a backlog.
+   * @throws StoreUnavailableError in a long outage of the store
+   * @throws QueueError `shutting-down` if the server is stopping and the decision needs more than one turn, because a
+   * shutdown has little time for the backlog
+   * @throws QueueError `busy` after the deadline
    */
   #checkMayWait({ bytes }: Write, deadline: number): void {
     const { commits, env, scheduler } = this.#engine;
@@ -135,7 +139,7 @@ export class WriteThrottle {
   }
 }
 
-/** Describes the running decision. Null: it never waits. */
+/** Returns the topic and the size of the running decision. Null: the throttle never delays such a decision. */
 function writeOf(state: State): Write | null {
   const { changedRows } = state;
   const task = changedRows.find(({ table }) => table === 'task' || table === 'delayed');

@@ -25,8 +25,9 @@ import { holdsTransferWindow } from '../transfer-window.ts';
 const MAX_WAIT_MS = 10_000;
 
 /**
- * How long a running read counts against `KNOBS.concurrentRows` and against `KNOBS.pacedReads`. So hanging reads cannot
- * block others, and the pace admits 1,600 reads a second even if the database is far away.
+ * The longest time that a running read counts against each limit.
+ * - `rows`: against `KNOBS.concurrentRows`. A read that hangs cannot block other reads for longer.
+ * - `pace`: against `KNOBS.pacedReads`. Each slot admits at least 100 reads a second, even if the database is far away.
  */
 const COUNTS_MS = { rows: 1_000, pace: 10 };
 

@@ -116,8 +116,8 @@ export class ShardTable {
   }
 
   /**
-   * Returns the ownership epoch of a shard: how often this server has released it. A changed epoch reveals a release,
-   * even if the server has regained the shard since. Null: the server does not own the shard now.
+   * Returns this server's *tenure* of a shard: the number of times it has released the shard. A changed tenure reveals
+   * a release, even if the server has regained the shard since. Null: the server does not own the shard now.
    */
   tenureOf(shard: number): number | null {
     return this.owns(shard) ? (this.#releases.get(shard) ?? 0) : null;
