@@ -1,9 +1,10 @@
 /** API keys from the first one on: made on the store, asked for by the server, shown by commands. */
-import { existsSync } from 'node:fs';
+import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import { chmod, stat, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import Database from 'better-sqlite3';
 import { describe, expect, it } from 'vitest';
+import { PAGE_BYTES } from '../../src/storage/sqlite/file-format.ts';
 import { tempDirForFile, tempStore } from '../support/temp.ts';
 import { failed, runHere, words } from './support/commands.ts';
 import { run } from './support/run.ts';
@@ -59,9 +60,21 @@ describe('a server that asks for keys', () => {
     const store = tempStore();
     await firstKey(store);
     const path = store.slice('sqlite:'.length);
-    new Database(path).exec(`UPDATE api_key SET value = 'x'`).close();
+    const db = new Database(path);
+    const page = db.prepare(`SELECT rootpage FROM sqlite_schema WHERE name = 'api_key'`).pluck().get() as number;
+    db.close();
+    writeFileSync(path, readFileSync(path).fill(0, (page - 1) * PAGE_BYTES, page * PAGE_BYTES));
     expect(await run([...SERVE, store])).toMatchObject({ code: 1, signal: null });
     expect(existsSync(`${path}-wal`)).toBe(false);
+  });
+
+  it('starts although its only key is damaged, and admits no caller', async () => {
+    const store = tempStore();
+    const key = await firstKey(store);
+    new Database(store.slice('sqlite:'.length)).exec(`UPDATE api_key SET value = 'x'`).close();
+    const { url } = await serve(store);
+    for (const headers of [{}, { authorization: `Bearer ${key}` }])
+      expect((await fetch(`${url}/v1/topics`, { headers })).status).toBe(401);
   });
 
   it('starts while its cluster is down, and rejects all calls until it can read the keys', async () => {
