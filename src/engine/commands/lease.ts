@@ -90,8 +90,10 @@ const BACKLOGGED_BYTES = ANSWER_BYTES / 64;
 /**
  * Decides which tasks a call gets.
  * @param loads how often the call has loaded rows for this decision
- * @returns null if the caller must decide again. The call has then leased nothing, but has ended or skipped tasks, has
- * met a topic that allows no lease, or waits for the feeder
+ * @returns null if the call has leased nothing, but must try again. There are three reasons:
+ * - It has only ended or skipped tasks.
+ * - It has met an outdated entry of the ready topics.
+ * - The feeder may still find topics.
  */
 export function lease(engine: Engine, asked: CheckedLease, loads = 0): readonly Grant[] | null {
   const request = withinKeyShare(engine, asked);

@@ -128,7 +128,7 @@ async function settleInSteps(engine: Engine, items: readonly Item[], results: Re
     const step = await withShrinking(offered, async (count, maxBytes) => {
       // Yields before retrying with fewer reports, because the aborted try has already taken as long as a step.
       if (count < offered) await engine.steps.turn(pending[0]!.token.place.topic);
-      // Lets the next step grow again. Otherwise one large report would cause a commit for each later one.
+      // Doubles the size of the next step. Otherwise steps would stay small after a large report has shrunk them.
       maxItems = 2 * count;
       const options = { maxBytes, isLongWork: pending.length < items.length };
       return engine.execute(() => settleStep(engine, pending, count), undefined, options);

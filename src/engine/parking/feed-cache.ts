@@ -74,7 +74,7 @@ export class FeedCache {
   readonly #order = new LinkedList<Entry>();
   /** The total size of the feeds in `#order`, in topic names. */
   #size = 0;
-  /** The API key whose share was last seen to take over half of the cache. */
+  /** The API key that most recently held more than half of the cache. */
   #largest: KeyShare | null = null;
   #uses = 0;
   /** The feeds that searching calls have pinned, by the API key of the call. */

@@ -146,10 +146,11 @@ function isLost(engine: Engine, log: CheckpointRow, readsTimers: (shard: number)
 }
 
 /**
- * Like `isMissedByFeeder`, but before the topic's own settings are read. Those could lift any inherited limit, so this
- * check assumes the default settings, which have no limits. It uses the inherited settings in two cases:
- * - They pause the topic. The topic's own settings cannot lift that pause.
- * - A timer will soon load the topic anyway.
+ * Whether the feeder may have missed a log. This cheap check decides whether to read the topic's own settings.
+ *
+ * It ignores the limits of prefixes, because the topic's own settings could lift them. It still respects them if:
+ * - A prefix pauses the topic, which the topic cannot undo.
+ * - A timer will soon load the topic, so that overlooking a fault does no harm.
  */
 function mayBeMissedByFeeder(engine: Engine, stored: StoredLog): boolean {
   const { log, settings } = stored;

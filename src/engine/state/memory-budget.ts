@@ -38,8 +38,8 @@ const KEY_PREFIX_SETTINGS = { bytes: 1_500_000, share: 1 / 32 };
  */
 const OVERFULL_SHARE = { skippable: 1.25, needed: 1.5 };
 /**
- * Topics with due work trigger backpressure only if they take at least this share of the budget. The share is small
- * because it omits their prefixes, which can take six times as much memory as the topics.
+ * Topics with due work trigger backpressure only if they take at least this share of the budget. The threshold is
+ * low, because `dueBytes` leaves out the topics' prefixes, which can take six times as much memory.
  */
 const DUE_SHARE = 1 / 16;
 /** The memory of a schedule's timer and name. */
