@@ -2,6 +2,7 @@
 
 import type { AttemptError } from './attempt-error.ts';
 import { HISTORY, REASON_CHARACTERS } from './bounds.ts';
+import { parseStored } from './json.ts';
 
 export const ATTEMPT_OUTCOMES = [
   'done',
@@ -39,12 +40,8 @@ export interface Ending {
 
 /** Parses a history. It omits unreadable attempts, because they must not keep a task from being retried or settled. */
 export function parseHistory(text: string | null): readonly PastAttempt[] {
-  if (text === null) return [];
-  try {
-    return (JSON.parse(text) as PastAttempt[]).filter((past) => typeof past === 'object' && past !== null);
-  } catch {
-    return [];
-  }
+  const attempts = text === null ? null : parseStored(text);
+  return Array.isArray(attempts) ? attempts.filter((past) => typeof past === 'object' && past !== null) : [];
 }
 
 /** Appends an ended attempt to the JSON history of its task, and keeps the history within its bounds. */

@@ -379,6 +379,10 @@ interface TableShape<R> {
 
 export const TABLES: { readonly [T in Table]: TableShape<Rows[T]> } = DEFINITIONS;
 
+export const columnsOf = (table: Table): Readonly<Record<string, Column>> => TABLES[table].columns;
+
+export const isContent = (table: Table, column: string): boolean => columnsOf(table)[column]![0].startsWith('content');
+
 /** The name of a table or column in SQL and CQL: `messageId` becomes `message_id`. */
 export const snakeCase = (name: string): string => name.replace(/[A-Z]/g, (letter) => `_${letter.toLowerCase()}`);
 

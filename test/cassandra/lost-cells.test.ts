@@ -3,6 +3,7 @@ import { expect, test } from 'vitest';
 import { silentLogger } from '../../src/api/logger.ts';
 import { auditStore } from '../../src/audit/audit.ts';
 import { nullIf, QueueError } from '../../src/core/errors.ts';
+import { pause } from '../../src/core/runtime.ts';
 import { EngineQueue } from '../../src/engine/engine-queue.ts';
 import { startKeyspace } from '../../src/storage/cassandra/keyspace.ts';
 import { takeKeyspace } from '../../src/storage/cassandra/open-store.ts';
@@ -38,7 +39,7 @@ class Keyspace {
   }
 
   sleep(ms: number): Promise<void> {
-    return new Promise((resolve) => this.#env.timer(ms, resolve));
+    return pause(this.#env, ms);
   }
 
   async #open() {

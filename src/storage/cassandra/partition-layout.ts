@@ -25,7 +25,7 @@
 import { KNOBS } from '../../core/knobs.ts';
 import { bucketOf, keyIn } from '../../core/message-keys.ts';
 import { compareNames } from '../../core/names.ts';
-import { type Column, type Content, type Rows, TABLES, type Table } from '../tables.ts';
+import { type Content, columnsOf, isContent, type Rows, type Table } from '../tables.ts';
 import type { Cells, Value } from './wide-column.ts';
 
 export type Row = Rows[Table];
@@ -139,10 +139,6 @@ export function compareRows(table: Table, a: object, b: object): number {
 /** The columns of a task that can hold large content. */
 export const CONTENTS = ['payload', 'result', 'progress'] as const;
 export type ContentColumn = (typeof CONTENTS)[number];
-
-export const columnsOf = (table: Table): Readonly<Record<string, Column>> => TABLES[table].columns;
-
-export const isContent = (table: Table, column: string): boolean => columnsOf(table)[column]![0].startsWith('content');
 
 export function contentText(content: Content): string {
   if (typeof content === 'string') return content;

@@ -4,8 +4,8 @@
  * of each column.
  */
 import type { TrimmedRange } from '../store.ts';
-import { expires, shardOfRow, TABLES, type Table } from '../tables.ts';
-import { columnsOf, contentText, isContent, type Row } from './partition-layout.ts';
+import { columnsOf, expires, isContent, shardOfRow, TABLES, type Table } from '../tables.ts';
+import { contentText, type Row } from './partition-layout.ts';
 import type { Cells, Value } from './wide-column.ts';
 
 /** The write's timestamp, in microseconds since 1970 (`Journal.nextTime`). */

@@ -2,9 +2,9 @@
 import { heapBytesOf } from '../../core/json.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import type { Change, TrimmedRange } from '../store.ts';
-import type { CheckpointRow, Content, Table, Task } from '../tables.ts';
+import { type CheckpointRow, type Content, isContent, type Table, type Task } from '../tables.ts';
 import { entryWrites, rewrites } from './index-tables.ts';
-import { CONTENTS, type ContentColumn, isContent, type Row } from './partition-layout.ts';
+import { CONTENTS, type ContentColumn, type Row } from './partition-layout.ts';
 import { type Deletion, difference, type IndexWrite, isAlwaysWritten, keyOf, type Write } from './record.ts';
 import type { Cells } from './wide-column.ts';
 

@@ -6,7 +6,7 @@ import type { Database, Statement } from 'better-sqlite3';
 import { LRUCache } from 'lru-cache';
 import { COLUMNS, type Columns, type Value } from '../row-accessors.ts';
 import { StoreDamagedError } from '../store.ts';
-import { type Column, type Rows, TABLES, type Table } from '../tables.ts';
+import { isContent, type Rows, TABLES, type Table } from '../tables.ts';
 import { sqlName } from './file-format.ts';
 
 type Row = Record<string, Value> & { readonly version: number; readonly keepUntil?: number | null };
@@ -78,12 +78,10 @@ export class TableRows<T extends Table> {
   constructor(db: Database, table: T) {
     this.#db = db;
     this.#table = table;
-    const { key, within, columns } = TABLES[table];
+    const { key, within } = TABLES[table];
     this.#columns = COLUMNS[table];
     this.#key = key;
-    this.#contentIndexes = Object.values<Column>(columns).flatMap(([type], at) =>
-      type.startsWith('content') ? at : [],
-    );
+    this.#contentIndexes = this.#columns.names.flatMap((name, at) => (isContent(table, name) ? at : []));
     const isKey = this.#isKey();
     const parts = key.map(sqlName);
     const select = this.#select();

@@ -6,7 +6,6 @@
 import { isDeepStrictEqual } from 'node:util';
 import {
   CONTENTS,
-  columnsOf,
   partitionName,
   rowName,
   SETTINGS_TIER,
@@ -17,7 +16,7 @@ import type { Cells, ConditionalMutation } from '../../../src/storage/cassandra/
 import { ACTIVE, JOURNAL, SHARD, TIMER, wideTableOf } from '../../../src/storage/cassandra/wide-tables.ts';
 import { MemoryTables } from '../../../src/storage/memory.ts';
 import type { Change, TrimmedRange } from '../../../src/storage/store.ts';
-import { type CheckpointRow, expires, type Table, type TaskRow } from '../../../src/storage/tables.ts';
+import { type CheckpointRow, columnsOf, expires, type Table, type TaskRow } from '../../../src/storage/tables.ts';
 import type { MemoryDatabase } from '../wide-column/memory-database.ts';
 import type { CommitChecker } from './commit-checker.ts';
 import { isLive } from './rows.ts';
