@@ -134,13 +134,17 @@ describe('with a handler', () => {
   test('a handler that has lost its lease is waited for all the same', async ({ queue }) => {
     await queue.enqueue('t', { payload: 1 });
     const ended: number[] = [];
+    const secondAttempt = Promise.withResolvers<void>();
     const report = await queue.drain(
       async ({ attempt }) => {
         if (attempt === 1) {
           await queue.advance(45_000);
+          await secondAttempt.promise;
+          // Gives a wrong drain the time to end without this handler.
           for (let index = 0; index < 100; index++) await readFile(import.meta.filename);
         }
         ended.push(attempt);
+        secondAttempt.resolve();
       },
       { concurrency: 2 },
     );
