@@ -3,7 +3,8 @@ import { Cron, CronPattern } from 'croner';
 import { LRUCache } from 'lru-cache';
 import { SCHEDULE_PATTERN_CHARACTERS } from '../core/bounds.ts';
 import { invalid } from '../core/errors.ts';
-import type { Timetable } from '../core/schedule.ts';
+import { checkTopic } from '../core/names.ts';
+import type { ScheduleRow, Timetable } from '../core/schedule.ts';
 import { checkTimeZone, inTimeZone, onceInTimeZone } from './time-zones.ts';
 
 /** How far to search for a firing. Any date, even February 29, recurs on the same weekday within 40 years. */
@@ -35,6 +36,17 @@ export function timetableOf(pattern: unknown, timeZone: unknown): Timetable {
     timetables.set(key, timetable);
   }
   return timetable;
+}
+
+/** Says why a stored schedule cannot run. Returns null if it has a payload, and a valid topic, pattern and time zone. */
+export function scheduleFault({ topic, payload, pattern, timeZone }: ScheduleRow): string | null {
+  try {
+    checkTopic(topic);
+    timetableOf(pattern, timeZone);
+    return payload === null ? 'its payload is missing' : null;
+  } catch (error) {
+    return (error as Error).message;
+  }
 }
 
 function parse(pattern: string, timezone: string): Timetable {

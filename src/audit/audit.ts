@@ -6,7 +6,7 @@
  * No server may have the store open. An earlier crash does no harm, because each commit leaves the store consistent.
  */
 
-import { timetableOf } from '../api/cron.ts';
+import { scheduleFault, timetableOf } from '../api/cron.ts';
 import { FALLBACK_SETTINGS, parseSettings } from '../core/settings.ts';
 import { PREFIXES_VERSION } from '../engine/state/prefix-slots.ts';
 import { changed } from '../engine/state/task-row.ts';
@@ -20,7 +20,6 @@ import { checkMessages, deleteFreedIds } from './messages.ts';
 import { wrongSums } from './prefix-sums.ts';
 import type { AuditReport } from './report.ts';
 import { logPages } from './segments.ts';
-import { faultOf } from './task-columns.ts';
 
 export async function auditStore(store: AuditableStore, options: AuditOptions = {}): Promise<AuditReport> {
   const audit = new Audit(store, options);
@@ -64,7 +63,7 @@ async function checkSchedule(audit: Audit, before: Rows['schedule']): Promise<vo
     audit.report('partial-row', { key: name }, 'a repair deletes the schedule; then set it again', null);
     return audit.repair({ table: 'schedule', before, after: null });
   }
-  const fault = faultOf(() => timetableOf(pattern, timeZone).next(0));
+  const fault = scheduleFault(before);
   if (fault !== null) return audit.report('unreadable-schedule', { topic, key: name }, fault, 'set the schedule again');
   const nextAt = before.paused ? null : timetableOf(pattern, timeZone).next(before.firedUpTo);
   if (nextAt === null || (before.nextAt !== null && before.nextAt <= nextAt)) return;

@@ -21,7 +21,7 @@ export const RULES = {
   'lost-purge': ['disorder', 'a topic has lost the record of a purge, so its next purge would quarantine it'],
   'duplicate-task': ['disorder', 'a task has moved, but its old row is still live, so it would run twice'],
   'unreadable-settings': ['disorder', 'the settings of a topic or prefix cannot be read'],
-  'unreadable-schedule': ['disorder', 'the pattern or the time zone of a schedule cannot be read, so it does not run'],
+  'unreadable-schedule': ['disorder', 'the topic, pattern or time zone of a schedule is damaged, so it does not run'],
   'cursor-order': ['disorder', 'the order trimmed ≤ completion ≤ scan ≤ next id is broken'],
   'wrong-cursor': ['disorder', 'a cursor has passed a task that waits or is leased'],
   'wrong-ranges': ['disorder', 'the open ranges or the trim marks of a checkpoint are wrong'],

@@ -108,7 +108,7 @@ async function checkContent(audit: Audit, task: AnyTask): Promise<void> {
   }
 }
 
-export function faultOf(read: () => unknown): string | null {
+function faultOf(read: () => unknown): string | null {
   try {
     read();
     return null;

@@ -59,6 +59,12 @@ test.each([
   ],
   ['a lost timer of a schedule', 'UPDATE schedule SET next_at = NULL', { 'late-schedule': [1, 1] }, {}],
   ['a late timer of a schedule', 'UPDATE schedule SET next_at = next_at + 1', { 'late-schedule': [1, 1] }, {}],
+  ...['topic', 'pattern', 'time_zone'].map((column): [string, string, object, object] => [
+    `the ${column} of a schedule`,
+    `UPDATE schedule SET ${column} = '*?'`,
+    { 'unreadable-schedule': [1, 0] },
+    { 'unreadable-schedule': [1, 0] },
+  ]),
   ['open ranges', "UPDATE checkpoint SET open_ranges = '[0,1]' WHERE tier = 5", { 'wrong-ranges': [1, 1] }, {}],
   ['unreadable trim marks', "UPDATE checkpoint SET trim_marks = '{' WHERE tier = 5", { 'wrong-ranges': [1, 1] }, {}],
   ['a trim mark', "UPDATE checkpoint SET trim_marks = '[1,0,99,2,0]' WHERE tier = 5", { 'wrong-ranges': [1, 1] }, {}],

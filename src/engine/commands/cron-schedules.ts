@@ -7,7 +7,7 @@
  */
 
 import { isDeepStrictEqual } from 'node:util';
-import { timetableOf } from '../../api/cron.ts';
+import { scheduleFault, timetableOf } from '../../api/cron.ts';
 import { refusal } from '../../api/enqueue-parts.ts';
 import type { QueueLogger } from '../../api/logger.ts';
 import type { FullArgs } from '../../api/operations/index.ts';
@@ -25,7 +25,7 @@ import { nullIf, QueueError } from '../../core/errors.ts';
 import { halvesOf } from '../../core/halves.ts';
 import { JsonText } from '../../core/json.ts';
 import { KNOBS } from '../../core/knobs.ts';
-import { checkTopic, compareNames, isTopic } from '../../core/names.ts';
+import { checkTopic, compareNames } from '../../core/names.ts';
 import { optionalInteger } from '../../core/numbers.ts';
 import {
   dueFirings,
@@ -59,15 +59,7 @@ const MAY_HAVE_ROOM = 'the topic is full, but its tasks may have expired while t
 
 class UnreadableScheduleError extends StoreDamagedError {}
 
-/** Whether a stored schedule has its payload, and a valid topic, pattern and time zone. Otherwise its row is damaged. */
-function isReadable({ topic, payload, pattern, timeZone }: ScheduleRow): boolean {
-  try {
-    timetableOf(pattern, timeZone);
-    return isTopic(topic) && payload !== null;
-  } catch {
-    return false;
-  }
-}
+const isReadable = (row: ScheduleRow): boolean => scheduleFault(row) === null;
 
 export async function setSchedule(
   engine: Engine,
