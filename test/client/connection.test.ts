@@ -17,6 +17,18 @@ async function startBreakable(options: ClientOptions = {}) {
   return { server, proxy, client, publisher: client.publisher(), told };
 }
 
+/** Makes a call that fails some times. Needs fake timers. @returns the length of each back-off, in milliseconds */
+async function backoffsOf(connection: Connection, failures: number): Promise<number[]> {
+  const triedAt: number[] = [];
+  const send = async () => {
+    if (triedAt.push(Date.now()) <= failures) throw new ConnectionError('http://queue', 'gives no answer');
+  };
+  const call = connection.call(send, { forMs: Infinity, signal: new AbortController().signal });
+  await vi.runAllTimersAsync();
+  await call;
+  return triedAt.slice(1).map((at, index) => at - triedAt[index]!);
+}
+
 /** A server that answers every request as it is told. */
 const startAnswering = async (answer: http.RequestListener) => (await listen(http.createServer(answer))).url;
 
@@ -103,29 +115,16 @@ it('a lease that ends while the server cannot be reached is lost by our own cloc
   expect(await lost.promise).toMatchObject({ code: 'lease-lost', message: expect.stringContaining('ran out') });
 });
 
-it('pauses are 100–200 ms at first, double up to 1–2 s, and begin anew after a success', async () => {
-  const triedAt: number[] = [];
-  let answers = 5;
-  const url = await startAnswering((request, response) => {
-    triedAt.push(performance.now());
-    if (answers-- > 0) {
-      request.socket.destroy();
-      return;
-    }
-    answers = 2;
-    answerEnqueued(response);
-  });
-  const publisher = connect(url).publisher();
-  await publisher.publish('mail', 1);
-  const gaps = triedAt.slice(1).map((at, n) => at - triedAt[n]!);
-  expect(gaps).toHaveLength(5);
-  // A pause begins when the failure is seen, and timers are late rather than early.
-  for (const [n, gap] of gaps.entries()) expect(gap).toBeGreaterThan(Math.min(100 * 2 ** n, 1_000) - 5);
-  expect(gaps[0]).toBeLessThan(400);
-  triedAt.length = 0;
-  await publisher.publish('mail', 2);
-  expect(triedAt).toHaveLength(3);
-  for (const [n, at] of triedAt.slice(1).entries()) expect(at - triedAt[n]!).toBeLessThan(400);
+it.each([
+  [0, [100, 200, 400, 800, 1_000]],
+  [1, [200, 400, 800, 1_600, 2_000]],
+])('with the random number %d, back-offs take %j ms, and begin anew after a success', async (random, expected) => {
+  vi.useFakeTimers();
+  onTestFinished(() => void vi.useRealTimers());
+  vi.spyOn(Math, 'random').mockReturnValue(random);
+  const connection = new Connection(true, () => {});
+  expect(await backoffsOf(connection, 5)).toEqual(expected);
+  expect(await backoffsOf(connection, 2)).toEqual(expected.slice(0, 2));
 });
 
 it('calls that fail together make one pause', async () => {
@@ -310,12 +309,5 @@ it('an address may have a path, and a name with a password', async () => {
 it('no back-off outlasts the three seconds in which a drain gives tasks back', async () => {
   vi.useFakeTimers();
   onTestFinished(() => void vi.useRealTimers());
-  const times: number[] = [];
-  const send = async () => {
-    if (times.push(Date.now()) < 30) throw new ConnectionError('http://queue', 'gives no answer');
-  };
-  const call = new Connection(true, () => {}).call(send, { forMs: Infinity, signal: new AbortController().signal });
-  await vi.runAllTimersAsync();
-  await call;
-  expect(Math.max(...times.slice(1).map((time, at) => time - times[at]!))).toBeLessThan(3_000);
+  expect(Math.max(...(await backoffsOf(new Connection(true, () => {}), 29)))).toBeLessThan(3_000);
 });

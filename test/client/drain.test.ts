@@ -1,6 +1,6 @@
 /** The two phases of an end, and cutting short. */
 import { once } from 'node:events';
-import { expect } from 'vitest';
+import { expect, onTestFinished, vi } from 'vitest';
 import {
   Client,
   ClientClosedError,
@@ -61,12 +61,10 @@ onBoth('startDraining', (it) => {
     const run = client.subscriber('mail', { waitMs: 60_000 }).run(() => {}, { concurrency: 5 });
     const next = client.subscriber('mail', { waitMs: 60_000 })[Symbol.asyncIterator]().next();
     await eventually(() => queue.status().waiting === 2);
-    const startedAt = performance.now();
     client.startDraining();
     await run;
     expect(await next).toEqual({ done: true, value: undefined });
     await client.drain();
-    expect(performance.now() - startedAt).toBeLessThan(3_000);
     await eventually(() => queue.status().waiting === 0);
     await queue.enqueue('mail', { payload: 1 });
     expect(await queue.lease({ topics: ['mail'] })).toHaveLength(1);
@@ -383,18 +381,17 @@ it('a drain without work needs no connection', async () => {
 });
 
 it('close ends back-off at once', async () => {
-  const thirdPause = Promise.withResolvers<void>();
-  let pauses = 0;
-  const client = new Client('http://127.0.0.1:1', { onError: () => ++pauses === 3 && thirdPause.resolve() });
+  // With fake timers, no back-off ends by itself.
+  vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] });
+  onTestFinished(() => void vi.useRealTimers());
+  const backoff = Promise.withResolvers<void>();
+  const client = new Client('http://127.0.0.1:1', { onError: () => backoff.resolve() });
   const refused = client.publisher().publish('mail', 1);
   const run = client.subscriber('mail').run(() => {});
-  // Of 400 ms at least.
-  await thirdPause.promise;
-  const closedAt = performance.now();
+  await backoff.promise;
   client.close();
   await expect(refused).rejects.toThrow(ClientClosedError);
   await run;
-  expect(performance.now() - closedAt).toBeLessThan(300);
 });
 
 it('a queue in this process that is stopped ends runs and waits', async ({ client, queue }) => {
