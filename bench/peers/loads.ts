@@ -31,7 +31,10 @@ const BATCH_CALLERS = 4;
 const ENQUEUE_MS = 1_000;
 const BACKLOG = 20_000;
 const PACE_MS = 10;
-/** The tasks in the latency load, and in its warm-up. 200 were too few for V8 to optimize the queues' code. */
+/**
+ * The number of tasks in the latency load. Its warm-up run has the same size, and 200 tasks were too few for V8 to
+ * optimize the queues' code.
+ */
 const PACED_TASKS = 1_000;
 
 const payloadsOf = (count: number): Payload[] => Array.from({ length: count }, () => ({ text: PAYLOAD }));

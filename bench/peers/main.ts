@@ -58,7 +58,9 @@ async function measure(queue: string, load: string, servers: Servers): Promise<r
 const line = (first: string, cells: readonly string[]): string =>
   first.padEnd(42) + cells.map((cell) => cell.padStart(17)).join('');
 
-/** Formats the ratio of Ebbmark's HTTP server to the best of these peers, as the median over all rounds. */
+/**
+ * Divides the result of Ebbmark's HTTP server by the best result among `peers` in each round, and formats the median.
+ */
 function ratioTo(peers: readonly string[], figures: ReadonlyMap<string, readonly number[]>, unit: string): string {
   const [own, others] = [
     figures.get('ebbmark-http'),

@@ -37,7 +37,8 @@ async function fillAndDrain(queue: Queue, request: CpuRequest): Promise<void> {
 // Answers with the microseconds per task.
 answerRequests<CpuRequest, number>(async (request) => {
   const queue = await openBuiltQueue(request.store);
-  // Warm up with the full load. After a shorter warm-up, V8's compiler took an eighth of the measured time.
+  // Warms up with the full load. After a shorter warm-up, V8's compiler was still running, and took an eighth of the
+  // measured time.
   await fillAndDrain(queue, request);
   const before = process.cpuUsage();
   await fillAndDrain(queue, request);

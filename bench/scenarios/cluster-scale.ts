@@ -9,7 +9,10 @@ import { atMost, type Row, ratioAtMost, ratioRow, valueRow } from '../support/re
 import { fill, killFirst, replace, withThreeServers } from '../support/three-servers.ts';
 
 const FEW_TOPICS = 1_000;
-/** The wait between `fill` and the count of idle writes. It lets all rows reach their tables, history rows too. */
+/**
+ * The wait between `fill` and the count of idle writes. In this time, the servers write all pending rows to their
+ * tables, including the rows of the table `history`.
+ */
 const SETTLE_S = 70;
 const IDLE_S = 60;
 const WARM_UP_ROUNDS = 30;

@@ -1,5 +1,6 @@
 /**
- * Measures the processor time of a task from enqueue to ack. Other programs affect this figure less than throughput.
+ * Measures the processor time of a task from enqueue to ack. Unlike throughput, processor time changes little when
+ * other programs load the machine.
  */
 import type { BenchOptions } from '../options.ts';
 import { Child } from '../processes/child.ts';

@@ -10,7 +10,10 @@ const SERVERS = 8;
 const PACE_MS = 300;
 /** The time for all servers to learn the owner of each shard, and to start long-polling each other for tasks. */
 const WARM_UP_MS = 4_000;
-/** Matches the metrics of the peer calls that tasks cause. It omits pings and scanner calls, which run anyway. */
+/**
+ * Matches the metrics of the peer calls that tasks cause. Pings and scanner calls are left out, because they also
+ * happen without tasks.
+ */
 const CALLS = /^ebbmark_peer_call_duration_seconds_count\{.*"(?:enqueue|ready|lease|settle)".*\} (\d+)$/gm;
 
 export async function fanOut(stores: Stores, options: BenchOptions): Promise<readonly Row[]> {
@@ -22,7 +25,8 @@ export async function fanOut(stores: Stores, options: BenchOptions): Promise<rea
       servers.push(await startServer(store));
     }
     await untilEven(servers);
-    // Runs for one `peerPollMs`, so the count includes one renewal of each long poll between servers.
+    // Sends enough tasks to last `peerPollMs`, the duration of a long poll between servers. So the count includes one
+    // renewal of each long poll.
     const tasks = options.quick ? 10 : Math.ceil(KNOBS.peerPollMs / PACE_MS);
     const calls = await countCalls(servers, tasks);
     if (calls === 0) throw new Error('fan-out: the metrics show no call between servers');
@@ -54,7 +58,8 @@ async function countCalls(servers: readonly ServerProcess[], tasks: number): Pro
     if (!(await queue.drained('mail/*', { timeoutMs: 10_000 }))) throw new Error('fan-out: tasks were left over');
     return (await peerCallsOf(servers)) - before;
   };
-  // The race propagates a worker's error. Workers run until the abort, so `NaN` is never the result.
+  // `workers` is in the race only so that a worker's error rejects it. Workers do not finish before the abort, so the
+  // result is never `NaN`.
   return Promise.race([produce(), workers.then(() => Number.NaN)]).finally(() => ending.abort());
 }
 

@@ -22,8 +22,8 @@ export const hostile = (stores: Stores, options: BenchOptions): Promise<readonly
   measure('hostile', options.attacks, stores.fresh(), options);
 
 /**
- * Runs each attack alone. In a combined run, the most obvious attack makes the server pause the key. That pause hides
- * the attacks that the server does not detect.
+ * Runs each attack alone. When the attacks run together, the most obvious one makes the server pause the attacker's API
+ * key. The pause also slows the other attacks, so an attack that the server cannot detect would go unnoticed.
  */
 export async function eachAttack(stores: Stores, options: BenchOptions): Promise<readonly Row[]> {
   const rows: Row[] = [];

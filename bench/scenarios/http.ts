@@ -17,8 +17,8 @@ const BATCHES = [1, 200] as const;
 const EMPTY_ROUTE = '/empty/bench/tasks';
 
 /**
- * The minimum throughput for batches of one, relative to the empty route. A drain takes two requests for each task, so
- * its bound is about half as high.
+ * The minimum throughput for batches of one, as a fraction of the throughput of `EMPTY_ROUTE`. The bound for `drain` is
+ * about half that for `enqueue`, because a drain needs two requests per task: a lease and an ack.
  */
 const TARGETS: Readonly<Record<'enqueue' | 'drain', Target>> = {
   enqueue: { of: 'ratio', is: 'at least', bound: 0.5 },

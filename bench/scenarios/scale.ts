@@ -30,8 +30,8 @@ function startMs(store: string): Promise<number> {
 }
 
 /**
- * Returns the server's processor time in microseconds for one turn: the lease and ack of one topic's task. A first run
- * of `turns` turns is the warm-up.
+ * Returns the server's processor time, in microseconds, to lease and ack one topic's task (a *turn*). It measures
+ * `turns` turns, after a warm-up of the same length.
  */
 async function turnUs(server: Server, turns: number): Promise<number> {
   const run = async (): Promise<number> => {
@@ -67,7 +67,10 @@ async function leaseMs(server: Server, calls: number): Promise<readonly number[]
   return medians;
 }
 
-/** The server's processor use, in percent of a core, while a limit blocks all topics and a worker waits. */
+/**
+ * Blocks all topics with `blockedUntil`, and lets one worker wait for a task. Returns the server's processor use
+ * meanwhile, in percent of a core.
+ */
 async function heldBackPercent(server: Server, seconds: number): Promise<number> {
   await server.queue.configure('*', { blockedUntil: Date.now() + 86_400_000 });
   const { status } = await server.report();

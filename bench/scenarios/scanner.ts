@@ -33,11 +33,12 @@ export async function scanner(stores: Stores, options: BenchOptions): Promise<re
 /** Measures the percentage of a core that a queue takes without calls, and then stops the queue. */
 async function measureIdle(queue: Queue, { quick, rounds, progress }: BenchOptions) {
   const roundMs = quick ? 3_000 : 60_000;
-  // A queue preloads its topics if they fit into memory. That is not the scanner's work.
+  // Waits until the number of resident topics stops growing. A queue preloads its topics if they fit into memory, and
+  // that work must not count as the scanner's.
   for (let resident = -1; resident < queue.status().residentTopics; await sleep(START_MS))
     resident = queue.status().residentTopics;
-  // Measures one long period, because the scanner works in bursts. It also causes a full garbage collection every few
-  // minutes, which a short period would either miss or overweight.
+  // Measures all rounds as one long period. The scanner works in bursts, and causes a full garbage collection every few
+  // minutes. A short period would either miss these costs or overstate them.
   const [usage, startedAt] = [process.cpuUsage(), performance.now()];
   for (let round = 1; round <= rounds; round++) {
     progress(`scanner, round ${round}/${rounds}`);

@@ -76,7 +76,8 @@ async function soakOn(origin: string, restart: () => Promise<void>, options: Ben
     const answering = working.client
       .subscriber(TOPIC, { leaseMs: LEASE_MS })
       .run(({ payload }: Task) => payload, { concurrency: workers });
-    // Fails if the workers stop early, because the publishers would wait for their results for ever.
+    // The race with `answering` fails the run if the workers stop early. Otherwise the publishers would wait for
+    // results for ever.
     await Promise.race([Promise.all([timetable(), load.run()]), answering.then(endedEarly)]);
     await publishing.client.drain();
     await working.client.drain();

@@ -1,4 +1,7 @@
-/** Tests Q10 with honest but heavy loads: a server with a heap of 512 MB must finish each, and keep answering. */
+/**
+ * Tests Q10 with heavy loads that are not attacks. A server with a 512 MB heap must finish each load without long
+ * stalls.
+ */
 import type { TopicTask } from '../../src/api/queue.ts';
 import { BATCH_ENTRIES } from '../../src/core/bounds.ts';
 import type { BenchOptions } from '../options.ts';
@@ -15,8 +18,8 @@ const CALLERS = 4;
 interface Load {
   readonly tasks: number;
   /**
-   * Makes each task to enqueue. If this field is null, the store is prefilled instead: one task per topic, all due
-   * together.
+   * Builds the task with the given index. Null: nothing is enqueued. Instead, the store is prefilled with one delayed
+   * task per topic, all due at the same time.
    */
   readonly taskOf: ((index: number) => Omit<TopicTask, 'payload'>) | null;
 }

@@ -35,7 +35,8 @@ export async function cloneTopics(
   db.prepare('UPDATE prefix_count SET topics = @topics, ready = ready * @topics, delayed = delayed * @topics').run({
     topics: BigInt(topics),
   });
-  // Syncs the copied rows now. Otherwise the measured server's first WAL checkpoint would sync them.
+  // Syncs the copied rows to the disk now. Otherwise the server's first WAL checkpoint would sync them during the
+  // measurement.
   db.exec('PRAGMA synchronous = FULL; PRAGMA journal_mode = WAL');
   db.close();
   return statSync(path).size;

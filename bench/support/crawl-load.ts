@@ -1,6 +1,7 @@
 /**
- * A paced crawl that leaves many deleted rows behind. Each round fetches pages, adds links, cancels delayed tasks and
- * purges topics. It times the calls that would slow down if their reads walked over those rows.
+ * A paced crawl that leaves many deleted rows (tombstones) behind. Each round fetches pages, adds links, cancels
+ * delayed tasks and purges topics. Each round also times the calls that would slow down if they had to scan the
+ * tombstones.
  */
 import { randomInt } from 'node:crypto';
 import { setTimeout as sleep } from 'node:timers/promises';
@@ -22,7 +23,10 @@ export interface Crawl {
   readonly queues: readonly HttpQueue[];
   readonly topics: number;
   readonly seconds: number;
-  /** The number of unmeasured rounds. The first rounds are slow, and a slow baseline would hide a later slowdown. */
+  /**
+   * The number of unmeasured rounds at the start. The first rounds are slow. If they were the baseline, a slowdown at
+   * the end of the crawl would not show.
+   */
   readonly warmUpRounds: number;
   /** A read that the crawl cannot affect. It shows how fast the machine is. */
   readonly control: () => Promise<unknown>;
@@ -38,8 +42,9 @@ export async function runCrawl({
   progress,
 }: Crawl): Promise<readonly RoundTimes[]> {
   const rounds: RoundTimes[] = [];
-  // Adds two delayed tasks that stay, due in one day and in three. The rounds add and cancel tasks that are due between
-  // these two. So listing the two tasks must cross all the tombstones.
+  // Adds two delayed tasks that are never cancelled: one due in a day, and one in three days. Each round adds and
+  // cancels a task that is due between the two, which leaves a tombstone. So a listing of the two tasks must cross all
+  // those tombstones.
   await queues[0]!.enqueue(
     'recrawl',
     [DAY_MS, 3 * DAY_MS].map((delayMs) => ({ payload: PAYLOAD, delayMs })),

@@ -81,7 +81,8 @@ export async function killFirst([first, ...survivors]: readonly ServerProcess[],
   await kill(first!);
   const killedAt = performance.now();
   const sinceKill = (): number => (performance.now() - killedAt) / 1_000;
-  // Matches only new output, because earlier restarts logged the same line.
+  // Waits for the log line of a takeover. The pattern skips each server's output so far, because earlier restarts
+  // logged the same line.
   const takeOvers = survivors.map(({ until, out }) => until(new RegExp(`^[^]{${out().length},}taking over topics`)));
   const detected = Promise.race(takeOvers).then(sinceKill);
   let failedCalls = 0;
@@ -102,7 +103,8 @@ export async function killFirst([first, ...survivors]: readonly ServerProcess[],
   });
   const times = await Promise.all(probes);
   const [enqueues, leases] = [times.map(([enqueue]) => enqueue), times.map(([, lease]) => lease)];
-  // The count of a prefix is complete only after each shard has an owner. Each probe adds one task, and settles none.
+  // Waits until the count of `tenant/*` is correct again, which needs an owner for every shard. The correct count is
+  // `tasks + PROBES`, because each probe has added one task and settled none.
   const counted = await untilTrue(async () => (await countTasks(survivors[0]!)) === tasks + PROBES);
   return {
     detected: await detected,

@@ -48,8 +48,9 @@ export class Audit {
   }
 
   /**
-   * Runs checks concurrently on a remote store, to hide latency. With `repair`, they run serially, because two repairs
-   * may change one row. They also run serially on SQLite, where the size of the content that they read is unknown.
+   * Runs `check` for each item. On a remote store, several checks run at once, to hide latency. They run one at a time:
+   * - With `repair`, because two repairs may change the same row.
+   * - On SQLite, because the audit does not know there how much content a check will read.
    */
   async checkEach<T>(items: Iterable<T> | AsyncIterable<T>, check: (item: T) => Promise<void>): Promise<void> {
     const concurrency = this.options.repair || this.store.file ? 1 : CONCURRENCY;

@@ -85,8 +85,8 @@ async function checkSettings<T extends 'topic' | 'prefix'>(
   audit.report('unreadable-settings', { topic: name }, 'a repair pauses it; then set its settings again', null);
   const after = { ...before, version: before.version + 1, settings: JSON.stringify(FALLBACK_SETTINGS) };
   await audit.repair({ table, before, after } as Change);
-  // Each change of a prefix must increment the version of the row `PREFIXES_VERSION`. A repair is such a change.
-  // Without the list of recent changes, each server reads all rows.
+  // Tells servers that a prefix has changed, by incrementing the version of the row `PREFIXES_VERSION`. Also clears
+  // that row's list of recent changes, so that each server reads all prefixes again.
   const [count] = table === 'prefix' ? await audit.store.read('prefix', [PREFIXES_VERSION]) : [];
   if (count) await audit.repair({ table: 'prefix', before: count, after: changed(count, { recent: '' }) });
 }

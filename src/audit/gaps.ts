@@ -22,8 +22,8 @@ export class GapFinder {
   readonly #segmentSize: number;
   #lost: Gap | null = null;
   /**
-   * The latest gap that may be due to trimming. The trimmer deletes only fully settled segments. So if an unsettled
-   * task follows the gap in the same segment, the missing rows count as lost.
+   * The latest gap that the trimmer may have caused. `add` counts the gap as lost if an unsettled task follows it in
+   * the same segment, because the trimmer deletes only fully settled segments.
    */
   #doubtful: Gap | null = null;
 

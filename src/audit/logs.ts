@@ -61,7 +61,8 @@ export async function checkLog(audit: Audit, stored: StoredLog): Promise<void> {
   if (faults.length === 0 && tally.uncovered !== null)
     faults.push(['wrong-ranges', `task ${tally.uncovered} is open, but outside the ranges ${log.openRanges}`]);
   faults.push(...markFaults(log), ...countFaults(log, tally.counts), ...timerFaults(audit, log, tally.openDueAt));
-  // A server quarantines a long log whose last task is missing. So the repair ends such a log at its last stored task.
+  // If the last tasks of a long log are missing, the repair lowers `nextId` to `end`, just after the last stored task.
+  // Otherwise a server would quarantine the topic (`mayEndEarly`).
   const end = Math.max(tally.end, log.trimmed);
   const repaired = { ...log, ...cursorsOf(log, tally), ...tally.counts };
   const endsEarly = end < nextId && (mayEndEarly(log) || mayEndEarly(repaired));
@@ -94,8 +95,8 @@ async function findGap({ store }: Audit, stored: StoredLog): Promise<Gap | null>
 }
 
 /**
- * Turns never-leased tasks below the scan cursor into retries, so that workers get them. Rewinding the cursor is no
- * option, because it must stay above all open tasks.
+ * Makes sure that workers get the never-leased tasks below the scan cursor. It sets their `leasedAt`, which turns them
+ * into retries. The repair cannot move the cursor back instead, because the cursor must stay above all open tasks.
  */
 async function retrySkipped(audit: Audit, stored: StoredLog, scanCursor: number): Promise<void> {
   for await (const page of taskPages(audit.store, stored)) {
@@ -131,7 +132,10 @@ export async function checkDelayed(audit: Audit, log: CheckpointRow): Promise<vo
   await write(audit, log, faults.length === 0 ? {} : { ...tally, ...NO_CURSORS }, faults);
 }
 
-/** Checks that a log with tasks has a checkpoint. A repair writes an empty one, which the check of the log fills in. */
+/**
+ * Checks that a log with tasks has a checkpoint. If it has none, a repair writes an empty checkpoint. `checkLog` or
+ * `checkDelayed` later fills in the numbers.
+ */
 export async function checkCheckpointExists(audit: Audit, topic: string, tier: number): Promise<void> {
   const [known] = await audit.store.read('checkpoint', [{ topic, tier }]);
   if (known !== null) return;
@@ -241,7 +245,8 @@ function countFaults(log: CheckpointRow, found: Counts): readonly [Rule, string]
 }
 
 /**
- * Checks that a log's entry in the timer index is not after its first due task. `entryFault` reports a missing entry.
+ * Reports a fault if a log's timer (`timerAt`) would fire too late for its first due task. A log without any timer
+ * passes here, because `entryFault` reports that.
  */
 function timerFaults({ store }: Audit, log: CheckpointRow, openDueAt: number | null): readonly [Rule, string][] {
   const dueAt = Math.min(waitingDueAt(log), openDueAt ?? Number.POSITIVE_INFINITY);

@@ -77,16 +77,16 @@ function isFound(task: AnyTask, { byUid, byId }: Pointers): boolean {
 }
 
 /**
- * Checks a task that waits for another (`HELD`), or has a wrong `message` row.
- * @returns the task's row as the repair leaves it. Null: deleted
+ * Checks a task that has a wrong `message` row, or is held (waits for an earlier task with its message id).
+ * @returns the task's row after any repair. Null: the repair deletes the row
  */
 async function checkSuspect(audit: Audit, task: AnyTask): Promise<AnyTask | null> {
   // Reads the pointers again, because the repair of an earlier task may have changed them.
   const pointers = (await readPointers(audit, [task]))(task);
   const { byUid, byId } = pointers;
   if (!isFound(task, pointers)) {
-    // Looks for a second row of this task. Checks the two locations that its `message` rows point to, and the location
-    // where the task was first stored. `taskId` holds that first location after the uid.
+    // Looks for a second row of this task in three places: where `byUid` points, where `byId` points, and where the
+    // task was first stored. That first place is the part of `taskId` after the uid.
     for (const place of [byUid?.place, byId?.place, task.taskId?.slice(task.uid.length + 1)]) {
       const other = place === undefined || place === placeOf(task) ? null : await taskAt(audit, { ...task, place });
       if (other !== null && other.status !== 'moved') return dropDuplicate(audit, task, other);
@@ -135,8 +135,8 @@ async function checkHold(audit: Audit, task: DelayedRow, byId: MessageRow | null
 }
 
 /**
- * Repairs the `message` rows that point to a task. If its message id points to another task, that pointer changes only
- * if the other task is older and no longer live.
+ * Makes a task's `message` rows point to it. The row of its message id may belong to another task. The repair takes
+ * that row over only if the other task is older, and has ended or is gone.
  */
 async function repoint(audit: Audit, task: AnyTask, { byUid, byId }: Pointers): Promise<void> {
   const { uid, messageId } = task;
@@ -178,7 +178,8 @@ async function taskAt({ store }: Audit, at: Pick<MessageRow, 'topic' | 'uid' | '
 }
 
 /**
- * Checks unsettled `message` rows. Each check reads a task, so the checks for logs with large tasks run one at a time.
+ * Runs `checkMessage` for each of these unsettled rows. A check reads the row's task. So rows that point into a log
+ * with large tasks are checked one at a time, to bound memory.
  */
 export async function checkMessages(audit: Audit, rows: readonly MessageRow[]): Promise<void> {
   const logOf = ({ topic, place }: MessageRow): KeyOf<'checkpoint'> => {

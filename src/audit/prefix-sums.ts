@@ -8,7 +8,9 @@ import { type AuditableStore, scanRows } from '../storage/auditable-store.ts';
 import { firstTimerOf, isBeforePosition, toPosition } from '../storage/indexes.ts';
 import type { CheckpointRow, PrefixCountRow } from '../storage/tables.ts';
 
-/** The heap bytes to allow for each prefix. A prefix's sums need only about an eighth of this. */
+/**
+ * The audit keeps one prefix in memory per this many bytes of heap. The sums of a prefix take about an eighth of that.
+ */
 const HEAP_PER_PREFIX = 2_500;
 /** The maximum number of prefixes in memory. A store with more takes several passes over the checkpoints. */
 const MAX_PREFIXES = Math.min(500_000, heapSize() / HEAP_PER_PREFIX);

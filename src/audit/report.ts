@@ -36,10 +36,14 @@ interface RuleReport {
 
 export interface AuditReport {
   readonly store: string;
-  /** The number of task rows read, in any state. `messages` is the number of message rows read. */
+  /** The number of task rows read, in any state. */
   readonly entries: number;
+  /** The number of `message` rows read. */
   readonly messages: number;
-  /** The number of message ids that a purge had freed, and a repair has deleted. They are no faults. */
+  /**
+   * The number of `message` rows that a repair has deleted, because a purge had freed their ids. Such rows do not count
+   * as faults.
+   */
   readonly deletedIds: number;
   /** The violated rules, in the order of their definition. */
   readonly rules: readonly RuleReport[];

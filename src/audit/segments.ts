@@ -41,7 +41,10 @@ export async function* logPages(store: AuditableStore, part = 0, parts = 1): Asy
   }
 }
 
-/** Lists the segments by topic. It omits segment 0, so small topics take no memory. Null: there are too many. */
+/**
+ * Lists the segments that have rows, by topic. It omits segment 0, so small topics take no memory.
+ * @returns null if the list would exceed `MAX_SEGMENTS`, and has more than one topic
+ */
 async function listSegments(store: AuditableStore, isSelected: (key: KeyOf<'topic'>) => boolean) {
   const listed = new Map<string, { tier: number; segment: number }[]>();
   if (store.readSegment === undefined) return listed;

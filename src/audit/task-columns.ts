@@ -28,8 +28,9 @@ export async function checkTasks<T extends AnyTask>(audit: Audit, page: readonly
 }
 
 /**
- * Checks that no task has a higher `era` (count of purges) than its topic. A purge cancels only tasks below the topic's
- * new era, so the next purge would miss such a task. A missing era is a fault too, because it would count as purged.
+ * Checks that each unsettled task has an `era` (count of purges), and that it is not above the topic's era. A purge
+ * cancels only tasks of earlier eras, so the next purge would miss a task whose era is too high. A task without an era
+ * would count as purged already.
  */
 async function checkEras(audit: Audit, page: readonly AnyTask[]): Promise<readonly AnyTask[]> {
   const afterPurge = page.find(({ era }) => era !== 0);

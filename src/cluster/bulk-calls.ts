@@ -7,13 +7,13 @@ import { KNOBS } from '../core/knobs.ts';
 import { LOST } from './peer-client.ts';
 
 /**
- * A call counts as lost after this many "not running" replies in a row. After only one, its answer may still be in
- * transit.
+ * A call counts as lost after the peer has replied "not running" this many times in a row. One such reply is not
+ * enough: the call may just have finished, with its answer still in transit.
  */
 const DENIALS = 2;
 /**
- * A call counts as lost if the peer answers no probe for this long. The link monitor detects most such failures, but it
- * does not ping a peer that has left the cluster.
+ * A call counts as lost if the peer answers no probe for this long. Usually the link monitor detects a silent peer
+ * first. This limit covers a peer that has left the cluster, which the link monitor no longer pings.
  */
 const SILENCE_MS = 60_000;
 

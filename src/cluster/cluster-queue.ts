@@ -73,8 +73,8 @@ export class ClusterQueue extends RoutedQueue implements Queue {
   }
 
   /**
-   * Sends the completion scanner's findings to the owners of their logs, for repair. A finding is dropped if its shard
-   * has no owner or moves. The scanner's next pass finds it again.
+   * Asks the owners to repair the logs that the completion scanner has reported. A log is skipped if its shard has no
+   * owner, or moves meanwhile. The scanner's next pass finds that log again.
    */
   readonly rescue = (scannedLogs: readonly ScannedLog[]) => {
     const { members, store } = this.#self.joined;
@@ -164,7 +164,8 @@ export class ClusterQueue extends RoutedQueue implements Queue {
   }
 
   /**
-   * Begins to stop, but accepts releases until `delivered` resolves, for at most `PEER_TIMEOUT_MS`.
+   * Stops the queue. The engine can still release undelivered tasks until `delivered` resolves, but for at most
+   * `PEER_TIMEOUT_MS`.
    * @param delivered resolves when the HTTP server has sent or released all tasks that it has leased
    */
   stopAfter(delivered: Promise<void>): Promise<void> {

@@ -1,4 +1,4 @@
-/** Sends an enqueue to the owners of its topics, and tells them if it is a retry. */
+/** Sends an enqueue to the owners of its topics. A retry carries `firstTriedAt`, so the owners can recognize it. */
 import { enqueueInParts } from '../api/enqueue-parts.ts';
 import type { EnqueueManyOptions, EnqueueOptions, EnqueueResult, TaskInput, TopicTask } from '../api/queue.ts';
 import { QueueError } from '../core/errors.ts';
@@ -44,9 +44,9 @@ export function enqueueAtOwners(
 }
 
 /**
- * Returns the owner's answer to a retried enqueue. Throws if the owner has refused a task or a replacement, because an
- * earlier try may have stored that payload. For example, the store may have filled up between the tries, or a worker
- * may have leased the task.
+ * Checks the owner's answer to a retried enqueue, and throws if the owner refused a task or the replacement of a task.
+ * Passing that refusal on could mislead the publisher, because an earlier try may have stored the payload. For example,
+ * the first try stores a task, and the retry is refused because the store is now full, or a worker has leased the task.
  * @throws QueueError `outcome-unknown`
  */
 function unlessRefused<T extends EnqueueResult | readonly EnqueueResult[]>(answer: Promise<T> | null) {

@@ -74,9 +74,9 @@ export class FailureDetector {
   }
 
   /**
-   * Makes one API key's lease calls skip a peer, after one of them got no answer. They skip it until it sends a
-   * heartbeat and answers pings. Other keys still ask the peer, because this key's own load may have caused the
-   * time-out (Q10).
+   * Marks a peer as suspect for one API key, after a lease call of that key got no answer. The key's lease calls skip
+   * the peer until the peer sends a heartbeat and answers pings. Other keys still ask the peer, because this key's own
+   * load may have caused the time-out (Q10).
    */
   suspect(name: string, key: KeyShare | null, waitedMs: number): void {
     const state = this.#states.get(name);
@@ -145,9 +145,10 @@ export class FailureDetector {
   }
 
   /**
-   * Aborts the RPCs to peers that are no longer alive. If a peer was reachable until now, the abort waits for
-   * `PEER_TIMEOUT_MS`. That peer has probably stopped gracefully, and its last answers may still be in transit. They
-   * may contain leased tasks, which the peer can no longer release.
+   * Aborts the RPCs to peers that are no longer alive: at once if the peer was unreachable, and otherwise after
+   * `PEER_TIMEOUT_MS`. A peer that was still reachable has probably stopped gracefully, and its last answers may be in
+   * transit. Those answers may hold leased tasks. After an early abort, no worker would get the tasks, and the stopped
+   * peer could not release them.
    */
   #disconnectGone(aliveBefore: readonly Server[]): void {
     const now = this.#env.monotonic();

@@ -5,8 +5,8 @@
  * A *member* is a live server that has announced its address. A *candidate* is a server that tries to join. A candidate
  * may join when it has greeted all members.
  *
- * An unreachable member must not keep all other servers out, for example after they restart. So a candidate that fails
- * to greet some members holds a vote. A peer votes yes if it answers the greeting, and has failed to greet the same
+ * One unreachable member must not block all joins, for example when the other servers restart. So a candidate that
+ * fails to greet some members holds a vote. A peer's reply counts as a yes if that peer has failed to greet the same
  * members. To join, the candidate needs a yes from:
  * - every member that it has greeted, and
  * - a majority of all members and candidates, counting itself.
@@ -23,13 +23,14 @@ import { type Peer, type Peers, PeerUnreachableError, SLOW_PEER_MS } from './pee
 type Reply = readonly string[] | null;
 
 /**
- * How long this server reports a failed greeting to other joining servers (`answer`). This is about the time of two
- * attempts to join. The report continues beyond this time while the link to the unreachable server is cut.
+ * After this server fails to greet a member, it names that member in its replies to joining servers (`answer`) for this
+ * long. The time covers about two attempts to join. A member whose link is cut is named for as long as the cut lasts.
  */
 const MISSED_MS = 30_000;
 /**
- * The grace period after a join by majority vote. During it, the server keeps its shards despite cut links. The other
- * voters need that time to join, and the unreachable servers need it to notice that they are cut off.
+ * The grace period after a join by majority vote. During this period, the server keeps its shards despite cut links.
+ * This gives the servers that voted yes time to join too, and the unreachable servers time to notice that they are cut
+ * off.
  */
 const SETTLING_MS = 25_000;
 /**
@@ -47,8 +48,9 @@ export class Greeter {
   #missed: readonly string[] = [];
   #missedAt = 0;
   /**
-   * Counts how often this server has joined although it reached only a majority of the members. Reaching all of them
-   * resets it. `at` is the time of the latest such join, and `notBefore` the end of the back-off after it.
+   * Tracks this server's joins by majority vote, which happen when some members are unreachable. `count` is their
+   * number, `at` the time of the latest, and `notBefore` the end of the back-off after it. A join that reaches all
+   * members resets all three.
    */
   #majorityJoins = NO_JOINS;
 

@@ -1,6 +1,7 @@
 /**
  * A handout is the list of leases that this server gave to one lease call of a peer. If the response is lost, the peer
- * abandons the call, and this server releases the leases. Otherwise each task would lose an attempt that no worker saw.
+ * abandons the call, and this server releases the leases. Otherwise the leases would run out, and each task would lose
+ * an attempt although no worker saw it.
  */
 import { LRUCache } from 'lru-cache';
 import type { LeasedTask } from '../api/queue.ts';

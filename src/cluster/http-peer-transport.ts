@@ -82,7 +82,8 @@ export class HttpPeerTransport implements PeerTransport {
     } catch (error) {
       const { code = '', syscall } = error as NodeJS.ErrnoException;
       this.#logTlsFault(state, address, String(code));
-      // A failed read or write counts as sent, whatever its code: an open connection can also fail with EHOSTUNREACH.
+      // If a socket read or write failed, the connection was open, so the peer may have received the request.
+      // `NEVER_SENT` alone cannot tell, because an open connection can also fail with a code such as EHOSTUNREACH.
       const wasSent = syscall === 'read' || syscall === 'write' || !NEVER_SENT.test(code);
       throw new PeerUnreachableError(`${address} gave no answer`, wasSent, error);
     } finally {
@@ -135,9 +136,9 @@ export class HttpPeerTransport implements PeerTransport {
       headersTimeout: 0,
       bodyTimeout: 0,
     };
-    // Long polls get an unbounded pool, because one API key could fill a bounded pool and block all other keys. Two
-    // other limits cap their number. The limit on client requests caps the polls of running calls.
-    // `KNOBS.idleWatches` caps the polls that stay open between lease calls.
+    // Long polls get an unbounded pool, because one API key could fill a bounded pool and block all other keys. The
+    // number of long polls is still limited: by the limit on client requests while a call runs, and by
+    // `KNOBS.idleWatches` between lease calls.
     const isLongPoll = isPeerMethod(method) && PEER_METHODS[method].waits !== undefined;
     const pool = isLongPoll ? unboundedPool(origin, options) : boundedPool(options);
     pools.set(key, pool);

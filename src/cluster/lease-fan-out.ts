@@ -49,8 +49,9 @@ export interface LeaseHere {
 }
 
 /**
- * A call that waits at least this long relies on the long polls at peers to report ready tasks. Such a report can be a
- * few hundred milliseconds late. So a call with a shorter wait asks all peers before it returns empty.
+ * The minimum `waitMs` at which a lease call trusts its watches (long polls at peers) to report ready tasks. A watch
+ * can report a few hundred milliseconds late. So a call with a shorter wait asks all peers directly before it returns
+ * empty.
  */
 const TRUSTED_WAIT_MS = 1_000;
 /** A call that already has tasks spends at most this fraction of their lease time on asking further servers. */
@@ -61,8 +62,8 @@ const HERE = '';
 type Env = Pick<Environment, 'now' | 'monotonic' | 'timer' | 'random'>;
 
 /**
- * The servers that lease calls ask in turn. A server without tasks leaves a null, so that the others keep their
- * positions. If positions shifted, the rotating start index could skip one server for ever (Q8).
+ * The servers that lease calls ask in turn. A server without tasks is replaced by null, so that the other servers keep
+ * their indexes. If the indexes shifted between calls, the rotation could skip the same server every time (Q8).
  */
 type Ring = readonly (Source | null)[];
 
@@ -113,8 +114,9 @@ export class LeaseFanOut {
   /** Counts the calls of `changed`. A lease call compares this value to detect a change of owners while it runs. */
   #changes = 0;
   /**
-   * The total heap size of the tasks that lease calls hold while they ask another server for more. Above
-   * `KNOBS.decodingBytes`, a call that holds large tasks asks no further server (Q10).
+   * The total heap size of the tasks that lease calls have collected, and hold while they ask another server for more.
+   * While this total exceeds `KNOBS.decodingBytes`, a call that holds large tasks returns them without asking more
+   * servers (Q10).
    */
   #heldBytes = 0;
 
@@ -137,9 +139,9 @@ export class LeaseFanOut {
     try {
       return await this.#running.track(this.#lease(request, selection, isStopped));
     } finally {
-      // Keeps the long polls at peers open only if the topics have several owners. The next call can then skip peers
-      // without tasks. With one owner, an open poll would do harm: a new task could wake it instead of a waiting
-      // worker.
+      // If the topics have several owners, the long polls at peers stay open, so that the next call can skip peers
+      // without tasks. With a single owner, the polls are closed. Otherwise a new task could wake a poll that no call
+      // waits for, instead of a waiting worker.
       const hasManyOwners = !isStopped() && selection.isWatched && countOf(this.#sourcesOf(request)) > 1;
       this.#selections.leave(selection, hasManyOwners);
     }
@@ -154,14 +156,17 @@ export class LeaseFanOut {
     const { signal, waitMs = 0, precedesWait = false, ...immediate } = request;
     const startedAt = this.#env.monotonic();
     const isOver = () => signal?.aborted || isStopped();
-    // Prefetch-only calls get their own entry in `#rotations`. With a shared entry, server A could get all normal
-    // calls, and server B only prefetches. B's topics that forbid prefetching would then starve.
+    // A prefetch-only call just fills the worker's buffer. Such calls get their own entry in `#rotations`. If they
+    // shared one with normal calls and the two kinds alternated, one server could get only prefetch-only calls. That
+    // server's topics that forbid prefetching would then starve.
     const key = isPrefetchOnly(request) ? `${selection.key} ahead` : selection.key;
     for (;;) {
       const [{ isHere, others }, changes] = [this.#sourcesOf(request), this.#changes];
-      // A watch can report a peer's new task late. So a call asks all peers directly before it returns empty. That is
-      // needless if the call waits long enough for a late report, or if the worker's next call will (`precedesWait`).
-      // The second case needs several owners, because with only one, no watch stays open between two calls.
+      // A watch can report a peer's new task late. So a call normally asks all peers directly before it returns empty
+      // (`asksAll`). It relies on the watches alone (`trustsReports`) in two cases:
+      // - The call waits long enough to receive a late report.
+      // - A long poll follows this call (`precedesWait`), and receives the late report. This needs several owners,
+      //   because only then do the watches stay open between calls.
       const trustsReports = waitMs >= TRUSTED_WAIT_MS || (precedesWait && countOf({ isHere, others }) > 1);
       const asksAll = !trustsReports && this.#env.monotonic() - startedAt >= waitMs;
       const asked = asksAll ? others : others.map((source) => unlessQuiet(source, selection.watchAt(source)));
@@ -189,8 +194,8 @@ export class LeaseFanOut {
       // After an error, the wait is short, so that the next round retries the failed sources.
       const ms = errors.size > 0 ? Math.min(leftMs, PEER_TIMEOUT_MS) : leftMs;
       const tasks = await this.#wait(healthy, selection, { ...immediate, waitMs: ms }, signal);
-      // An aborted call, or a call on a stopping server (`isOver`), returns even without tasks. A stopping server must
-      // not lease again, because it could exit before the worker gets the tasks.
+      // `isOver` ends the loop, even without tasks, if the call was aborted or this server is stopping. A stopping
+      // server must not lease again, because it could exit before the worker gets the tasks.
       if (tasks.length > 0 || leftMs === 0 || isOver()) return tasks;
     }
   }
@@ -212,8 +217,8 @@ export class LeaseFanOut {
     let order = this.#rotate(round, sources);
     while (order.length > 0 && !(await this.#takeFrom(round, order[0]!, request))) {
       const rest = order.slice(1);
-      // Advances the rotation past each server that had no task. Otherwise the next server would be asked first twice:
-      // now, and again in the next call.
+      // While the call has no task, `#rotate` runs again, so the rotation also moves past the server that is asked
+      // next. Without this, a server that follows an empty one would get two turns: this call, and the next call.
       const unasked = sources.map((source) => rest.find((other) => other === source) ?? null);
       order = round.tasks.length > 0 ? rest : this.#rotate(round, unasked);
     }
@@ -239,8 +244,9 @@ export class LeaseFanOut {
     for (let tier = TIERS - 1; tier >= 0; tier--) {
       round.tier = tier;
       const withTasks = sources.map((source, index) => (ready[index]![tier] ? source : null));
-      // Asks for the higher tiers too, to keep the priority order (Q7). The counts may omit a topic that was at its
-      // rate or concurrency limit, and that topic may allow a lease by now.
+      // Requests this tier and all higher ones, although the higher tiers are already done. A topic at its rate or
+      // concurrency limit may be missing from the counts. If it allows a lease by now, its higher-priority tasks must
+      // come first (Q7).
       const fromTier = { ...request, priorities: (request.priorities ?? ALL_TIERS).filter((other) => other >= tier) };
       const expected = ready.reduce((sum, counts) => sum + (counts[tier] ?? 0), round.tasks.length);
       for (const source of this.#rotate(round, withTasks)) {
@@ -252,13 +258,13 @@ export class LeaseFanOut {
         if (await this.#takeFrom(round, source, fromTier)) return;
         if (round.tasks.length > before) leasedFrom.add(source);
       }
-      // A server may withhold a task that it has counted, because it is too large or must not be prefetched. Lower
-      // tiers must not overtake that task, so the call stops here. But a worker with a free slot needs at least one
-      // task, so its call goes on while it has none.
+      // Fewer tasks than `expected` can mean that a server withheld a task that is too large or must not be prefetched.
+      // The call then stops, so that lower tiers do not overtake that task. Exception: a call that has no task yet goes
+      // on if the worker has a free slot, so that the slot does not stay idle.
       if (round.tasks.length < expected && (round.tasks.length > 0 || isPrefetchOnly(request))) return;
-      // A server stops counting at `max` tasks. If a server stopped in this tier, its counts of the lower tiers are
-      // missing. Going on could then break the priority order. So the call returns its tasks, or counts the lower tiers
-      // again if it has none.
+      // A server counts from the highest tier down, and stops at `max` tasks. `cutOffAt` lists the tiers in which
+      // servers stopped. Below such a tier the counts are incomplete, so using them could break the priority order. The
+      // call therefore returns the tasks that it has. If it has none, it counts the lower tiers again.
       if (!cutOffAt.includes(tier)) continue;
       const priorities = (request.priorities ?? ALL_TIERS).filter((other) => other < tier);
       if (round.tasks.length > 0 || priorities.length === 0) return;
@@ -294,7 +300,8 @@ export class LeaseFanOut {
       return true;
     }
     if (tasks.length === 0) return false;
-    // One server's answer is already within `ANSWER_BYTES`. If it fills the call, its size need not be computed.
+    // If a single server fills the whole call, skips the size check below. That server has already limited its answer
+    // to `ANSWER_BYTES`.
     if (had === 0 && tasks.length >= max) {
       round.tasks.push(...tasks);
       return true;
@@ -319,8 +326,8 @@ export class LeaseFanOut {
   /**
    * Releases tasks that a call has leased but cannot deliver, and makes the next call begin at a random server.
    *
-   * With a fixed rotation, these steps could repeat for ever, and starve a rate-limited topic on server B (Q8):
-   * 1. A call leases from A, then from B. This uses up the rate limit, but B's tasks do not fit and are released.
+   * Without the random start, these two steps could repeat for ever, and starve a rate-limited topic on server B (Q8):
+   * 1. A call leases from A, then from B. B's tasks use up the rate limit, but are released because the answer is full.
    * 2. The next call begins at B, but gets no task there, because the rate limit is used up.
    */
   #release(round: Round, tasks: readonly LeasedTask[]): void {
@@ -364,7 +371,10 @@ const readyAt = async (source: Source, request: LeaseRequest): Promise<readonly 
         .fill(0)
         .with(source.backlogTier, request.max ?? 1);
 
-/** Counts the local engine as empty if it fails, so that peers serve the call. Rethrows `busy`, for backpressure. */
+/**
+ * Handles an error from counting the local engine's ready tasks. Returns "no tasks", so that peers can still serve the
+ * call. Only `busy` is rethrown, so that the worker backs off.
+ */
 function noneUnlessBusy(error: unknown): readonly number[] {
   if (error instanceof QueueError && error.code === 'busy') throw error;
   return [];
@@ -378,8 +388,8 @@ const rotationOf = ({ selection, tier }: Round): string => `${selection}${tier ?
 const countOf = ({ isHere, others }: Sources): number => Number(isHere) + others.length;
 
 /**
- * Returns null if the peer has no ready task, as its pending long poll (`watch`) shows. Otherwise returns a wrapper of
- * `source` that passes the peer's answers on to `watch`.
+ * Returns null, which skips the peer, while a long poll (`watch`) is pending there: the peer then has no ready task.
+ * Otherwise returns a wrapper of `source` that also records the peer's answers in `watch`.
  */
 function unlessQuiet(source: Source, watch: Watch): Source | null {
   if (watch.isQuiet) return null;

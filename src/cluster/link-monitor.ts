@@ -13,15 +13,18 @@ import type { QueueLogger } from '../api/logger.ts';
 import { PEER_TIMEOUT_MS, type Peer, type Peers, PeerUnreachableError, SLOW_PEER_MS } from './peer-client.ts';
 
 /**
- * How long pings must fail before a link counts as cut. It exceeds the heartbeat time-out, so a frozen peer is presumed
- * dead first.
+ * How long pings must fail before a link counts as cut. This is longer than the heartbeat time-out, so a frozen peer is
+ * presumed dead before its link counts as cut.
  */
 const CUT_MS = 8_000;
-/** The minimum number of failed pings for a cut. A pause of this server alone can make one or two fail. */
+/**
+ * A link counts as cut only after this many failed pings in a row. One or two can fail just because this server was
+ * paused.
+ */
 const CUT_PINGS = 3;
 /**
- * The time after which a cut between two servers forces one of them to give its shards away. The server whose name
- * sorts last does so, even if it reaches a majority of the servers.
+ * If the link between two servers stays cut for this long, the server whose name sorts last gives its shards away. It
+ * does so even if it reaches a majority of the servers.
  */
 const STALEMATE_MS = 20_000;
 
@@ -74,7 +77,7 @@ export class LinkMonitor {
     }
   }
 
-  /** Pings each peer whose last ping has ended or is late. It never rejects. */
+  /** Pings each peer, unless its previous ping is still within `PEER_TIMEOUT_MS` and unanswered. Never rejects. */
   async pingAll(): Promise<void> {
     await Promise.all([...this.#links.values()].filter((link) => !link.isPinging).map((link) => this.#ping(link)));
   }
@@ -94,8 +97,8 @@ export class LinkMonitor {
   }
 
   /**
-   * Whether this server reaches less than half of all servers. In a tie, the half that contains the first server by
-   * name counts as the majority.
+   * Whether this server reaches less than half of all servers, counting itself. If it reaches exactly half, it is in
+   * the minority when its link to the server whose name sorts first is cut.
    */
   get isInMinority(): boolean {
     const names = [this.#self, ...this.#links.keys()].sort();

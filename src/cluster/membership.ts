@@ -177,8 +177,8 @@ export class Membership {
 
   /** Replaces the session after its journal was closed. */
   async #rejoin(members: ShardManager): Promise<void> {
-    // Ignores a shard manager that is not the current session's. If it belongs to a session that is still starting, its
-    // next heartbeat calls `#rejoin` again.
+    // Ignores the report unless `members` is the current session's shard manager. A session that is still starting
+    // loses nothing by this: its next heartbeat finds the journal closed, and calls `#rejoin` again.
     if (members !== this.session?.members || this.isStopped) return;
     const { keyspace, queue } = this.session;
     this.#isRejoining = true;
@@ -223,13 +223,14 @@ export class Membership {
 
   /**
    * Leaves the cluster. Running lease calls and forwarded writes get up to `PEER_TIMEOUT_MS` to end.
-   * @param untilIdle resolves when no lease call runs. The engine stops only then, because such a call may have to
-   * release tasks that it cannot deliver
+   * @param untilIdle resolves when all lease calls have ended. The engine keeps running for those calls, because they
+   *   may have to release tasks that they cannot deliver
    */
   async stop(untilIdle: () => Promise<void>): Promise<void> {
     this.isStopped = true;
     this.isDraining = true;
-    // The HTTP server stops at the same time, so acks no longer arrive.
+    // Keeps leases from running out during the shutdown. The HTTP server is stopping too, so workers' acks no longer
+    // arrive.
     this.session?.queue.startLeaseGrace();
     const deadline = this.env.monotonic() + PEER_TIMEOUT_MS;
     await Promise.resolve();
@@ -244,9 +245,9 @@ export class Membership {
   async #leave(graceMs = PEER_TIMEOUT_MS): Promise<void> {
     const { keyspace, queue, members, store } = this.joined;
     members.stop();
-    // Aborts all RPCs if the engine is slow to stop. The engine may be waiting for a dead peer, and the failure
-    // detector no longer runs. The abort also disables `notifyPeers` below, so the peers find the free shards only at
-    // their next poll.
+    // Aborts all RPCs if the engine is still busy after `graceMs`. The engine may be waiting for a dead peer, and the
+    // failure detector, which would end that wait, has stopped. After such an abort, `notifyPeers` below sends nothing,
+    // and the peers find the free shards at their next poll.
     const cancel = this.env.timer(Math.max(0, graceMs), () => {
       if (queue.isBusy) this.peers.close().catch(() => {});
     });

@@ -7,15 +7,15 @@ import { fromWire, toWire } from './peer-encoding.ts';
 import { isQuery, isWrite, targetOf } from './peer-methods.ts';
 import { WriteFence } from './write-fence.ts';
 
-/** The time-out of an RPC that needs no long work or wait. */
+/** The time-out of a quick RPC: one that neither long-polls nor does long work. */
 export const PEER_TIMEOUT_MS = 2_000;
 
 /** The time-out of an RPC that tests a peer. It is long, so that an overloaded peer does not seem unreachable. */
 export const SLOW_PEER_MS = 6_000;
 
 /**
- * A peer's answer above this size waits for its API key's next CPU time slice before it is parsed. So one key cannot
- * take all CPU time (Q10).
+ * If a peer's answer is larger than this, the server delays parsing it until the call's API key gets its next CPU time
+ * slice. So one key cannot take all CPU time (Q10).
  */
 const SMALL_ANSWER_BYTES = 8 * 1024;
 
@@ -146,8 +146,9 @@ export class Peers {
   }
 
   /**
-   * Aborts all RPCs, and refuses later ones. A late RPC of a background job would keep the process alive.
-   * @param graceMs how long to wait for running writes first. The outcome of an aborted write is unknown
+   * Aborts all RPCs, and refuses new ones. Otherwise a background job could still start an RPC, which would keep the
+   * process from exiting.
+   * @param graceMs how long running writes may finish before the abort. Aborting a write leaves its outcome unknown
    */
   async close(graceMs = 0): Promise<void> {
     this.#isClosed = true;
@@ -156,7 +157,10 @@ export class Peers {
   }
 }
 
-/** The reason for aborting any RPC. It is shared, because the default reason captures a stack trace each time. */
+/**
+ * The abort reason of all RPCs. One shared error is cheaper than `abort()`'s default, which captures a stack trace on
+ * each call.
+ */
 const ABORTED = new Error('the call has ended');
 
 interface Problem {

@@ -2,8 +2,9 @@
  * The encoding of RPCs between servers. It is JSON, like a stored payload, so forwarding a call changes no string or
  * number.
  *
- * An extra is a value that JSON cannot hold: bytes, or invalid input such as NaN or a Map. Extras travel in a separate
- * list. The owner thus sees invalid input as the caller gave it, and refuses it with the same error as in a local call.
+ * An *extra* is a value that JSON cannot hold: bytes, or invalid input such as NaN or a Map. Extras travel in a
+ * separate list beside the JSON, and the receiver puts them back. So the topic's owner sees invalid input too, and
+ * refuses it with the same error as in a local call.
  */
 import { QueueError } from '../core/errors.ts';
 import { faultOfTag, JsonText } from '../core/json.ts';
@@ -22,7 +23,8 @@ const KINDS: Readonly<Record<string, (text: string) => unknown>> = {
   Number,
   BigInt,
   Symbol,
-  // Restores the date's original JSON too, because a subclass of Date may override `toJSON`.
+  // Restores the time, and also the value that the original's `toJSON` returned, because a subclass of Date may
+  // override that method.
   Date: (text) => {
     const [ms, json] = JSON.parse(text) as readonly [number | null, unknown];
     return Object.defineProperty(new Date(ms ?? Number.NaN), 'toJSON', { value: () => json });

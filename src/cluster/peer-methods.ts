@@ -64,8 +64,9 @@ export const targetOf = (method: string, args: readonly unknown[]): string =>
   method === 'share' ? String(args[0]) : method;
 
 /**
- * Replaces the signal in the options of a call. A signal cannot be serialized. So the caller aborts by closing the
- * connection, and the peer passes its engine a signal that aborts on that close.
+ * Replaces the `signal` in a call's options, or removes it if no new signal is given. A signal cannot be sent to a
+ * peer. So the calling server removes it, and closes the connection to abort. The peer inserts a signal that aborts
+ * when the connection closes.
  * @returns the new arguments, and the replaced signal
  */
 export function swapSignal(

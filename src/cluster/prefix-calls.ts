@@ -30,8 +30,8 @@ export function prefixCalls(self: Membership, router: Router): PrefixCalls {
    */
   async function broadcast(prefix: string): Promise<void> {
     const rows = await router.of(null, 'prefix', [prefix]);
-    // A missing row was deleted by the prefix cleaner after the change. Without it, this call cannot tell the owners,
-    // which may keep the old settings for a while. So it must not report success.
+    // If the row is missing, the prefix cleaner has deleted it since the change. Then there is no row to send to the
+    // owners, and they may keep the old settings for a while. So this call must not report success.
     if (rows[0] === null) throw new QueueError('outcome-unknown');
     const written = Promise.all(rows.map((row) => row && untilWritten(self, 'prefix', row, row.version)));
     await written.finally(() => rows[0] && router.each('applyPrefix', [rows[0]]));
@@ -78,9 +78,9 @@ export function prefixCalls(self: Membership, router: Router): PrefixCalls {
 
     async drained(prefix, options) {
       if (!(await router.each('drained', [prefix, options])).every(Boolean)) return false;
-      // Confirms the result, because a handler may have enqueued a task on a server that had already answered. A single
-      // read of all servers could miss a task in the same way. So this reads the counts twice, and checks that no task
-      // has ended in between.
+      // All servers have answered "drained", but at different times. A handler on one server may have enqueued a task
+      // on another that had already answered. One read of the counts could miss a task in the same way. So this reads
+      // the counts twice: both reads must be empty, and no task may have ended between them.
       const [first, second] = [await topic(prefix), await topic(prefix)];
       return (
         isEmpty(first) && isEmpty(second) && first.done === second.done && first.counts.dead === second.counts.dead

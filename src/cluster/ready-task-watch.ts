@@ -18,9 +18,15 @@ import { retryMs } from './triggered-job.ts';
 /** The age at which an unanswered long poll at a peer counts as lost: its wait, plus the time-out of an RPC. */
 const overdueMs = (): number => KNOBS.peerPollMs + PEER_TIMEOUT_MS;
 
-/** A selection with long topic names counts as one more watch for each this many characters (`Selection.cost`). */
+/**
+ * In `Selection.cost`, a watch counts once for each this many characters of its filter, as JSON. So a long list of
+ * topics costs more.
+ */
 const CHARACTERS_PER_WATCH = 256;
-/** Caps a selection's cost at this fraction of `KNOBS.idleWatches`, so that even a huge selection can be kept. */
+/**
+ * Caps `Selection.cost` at this fraction of `KNOBS.idleWatches`. So even a selection with a huge list of topics fits
+ * into that budget.
+ */
 const LARGEST_SHARE = 1 / 16;
 
 type Env = Pick<Environment, 'monotonic' | 'timer' | 'random'>;
@@ -76,8 +82,9 @@ export class Watch {
   /**
    * The peer's highest tier with ready tasks. Null: it is unknown, so the caller must ask the peer.
    *
-   * The tier is known if two things hold. The last lease call got all of its tasks from that tier. And no higher tier
-   * can have tasks: either there is none, or the long poll on the higher tiers is still pending.
+   * The tier is known only if the last lease call found enough tasks in it, and no higher tier can have got tasks
+   * since. The latter is certain if the selection has no higher tier, or if the long poll on the higher tiers
+   * (`#above`) is still pending.
    */
   get backlogTier(): number | null {
     const tier = this.#backlogTier;
@@ -197,8 +204,8 @@ export class Selection {
   }
 
   /**
-   * What the selection takes of `KNOBS.idleWatches`. A long list of topics counts as several watches, because each peer
-   * holds a copy.
+   * How many watches this selection counts as in the budget `KNOBS.idleWatches`. A watch with a long list of topics
+   * counts several times, because the peer must keep that list in memory.
    */
   get cost(): number {
     const watches = this.#watches.size * Math.ceil(this.key.length / CHARACTERS_PER_WATCH);
@@ -219,11 +226,11 @@ export class Selection {
 }
 
 /**
- * A cache with one `Selection` for each lease filter. It keeps those with running calls, and idle ones up to a budget,
- * of which an API key gets a share (Q10).
+ * A cache with one `Selection` for each lease filter. Selections with running calls are always kept. Idle selections
+ * are kept up to the budget `KNOBS.idleWatches`, and each API key gets only a share of that budget (Q10).
  *
- * A full cache refuses a new entry, instead of evicting one that is still in use. Workers come back in a cycle, so
- * plain LRU would evict each entry just before its next call.
+ * A full cache refuses a new entry, instead of evicting a recently used one. Workers repeat their calls in a cycle, so
+ * plain LRU would evict each entry just before it is needed again.
  */
 export class Selections {
   readonly #env: Env;
@@ -237,7 +244,7 @@ export class Selections {
     this.#env = env;
   }
 
-  /** Registers a call. It must `leave` when it ends. */
+  /** Registers a lease call, and returns its selection. Call `leave` when the lease call ends. */
   enter({ topics, priorities, order, key: apiKey }: Filter): Selection {
     const filter = {
       ...(topics && { topics: [...topics] }),
@@ -274,7 +281,7 @@ export class Selections {
     this.#setIdleCost(selection, 0);
   }
 
-  /** Evicts selections that are no longer in use, until this one fits. @returns whether it fits */
+  /** Evicts unused selections until the given selection fits into the budget. @returns whether it fits */
   #makeRoomFor({ filter: { key }, cost }: Selection): boolean {
     const budget = { limit: KNOBS.idleWatches, share: key?.share ?? 1 };
     const fits = () => roomInShare(budget, this.#costs.of(key?.id), this.#costs.all) >= cost;
@@ -285,7 +292,7 @@ export class Selections {
     return fits();
   }
 
-  /** @param cost 0: the selection is not idle */
+  /** Records what an idle selection costs of the budget. A cost of 0 removes the selection from `#idle`. */
   #setIdleCost(selection: Selection, cost: number): void {
     this.#costs.add(selection.filter.key?.id, cost - (this.#idle.get(selection) ?? 0));
     if (cost === 0) this.#idle.delete(selection);

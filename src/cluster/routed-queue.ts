@@ -41,9 +41,9 @@ import { watchLeasesAtOwners } from './watch-leases-at-owners.ts';
 /** The placeholder owner name for a shard without a live owner. */
 const NOBODY = 'nobody';
 /**
- * How long settlements wait for a shard without an owner. Once shards have been ownerless for longer, their settlements
- * fail at once. A worker sends the settlements of all its topics in one batch, so a long wait would let its leases in
- * healthy topics run out.
+ * Settlements for an ownerless shard wait for a new owner, but fail once shards have been ownerless for this long. The
+ * limit is short, because a worker sends the settlements of all its topics in one batch. While that batch waits, the
+ * worker's leases in healthy topics could run out.
  */
 const SETTLE_WAIT_MS = 5_000;
 
@@ -106,7 +106,8 @@ export class RoutedQueue extends QueueBase implements TaskFlow {
 
   #isConnectedElsewhere(present: PresentWorker): Promise<boolean> {
     return this.#router.untilOwned('endLeases', [present.worker], async ({ members }) => {
-      // Skips servers without an address. They cannot be called, and are not ready, so no worker reconnects to them.
+      // Skips servers without an address, which cannot be called. The worker cannot have reconnected to such a server,
+      // because that server reports "not ready".
       const others = members.servers.filter(({ name, address }) => name !== members.name && address !== null);
       const answers = await Promise.all(
         others.map((server) => this.#router.tryCall<boolean>(server, 'isPresent', [present], SLOW_PEER_MS)),
@@ -128,9 +129,9 @@ export class RoutedQueue extends QueueBase implements TaskFlow {
 
   async lease(request: LeaseRequest = {}): Promise<readonly LeasedTask[]> {
     const tasks = await traceLease(() => this.#leasing.lease(copyInput(request), () => this.#self.isStopped));
-    // Releases the tasks if the call was aborted, except during shutdown. Then this server may have aborted the call
-    // itself, while the worker is still connected. If the worker has left after all, the HTTP server releases the
-    // tasks.
+    // An aborted call normally means that the worker has left, so its tasks are released. During shutdown, however,
+    // this server itself aborts calls whose workers are still connected. The tasks then go on to the HTTP server, which
+    // releases them if it cannot deliver them.
     if (tasks.length > 0 && request.signal?.aborted && !this.#self.isStopped) {
       await this.releaseUndelivered(tasks.map(({ leaseId }) => leaseId));
       return [];

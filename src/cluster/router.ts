@@ -103,8 +103,8 @@ export class Router {
   /**
    * Runs a bulk call, such as a redrive or a purge, at each owner for that owner's shards. If an owner fails, the
    * router retries only its shards, so healthy owners do not repeat their work.
-   * @param next returns the arguments for the next owner, or null to stop. `isPartial` is true if an owner has failed
-   *   on a quarantined topic. `answers` then omits that owner's changes
+   * @param next returns the arguments for the next owner, or null to stop. It gets the `answers` so far. `isPartial`
+   *   says that an owner has failed on a quarantined topic, so that owner's changes are missing from `answers`
    * @param order use `parallel` only for a repeatable call whose arguments do not depend on earlier answers
    * @throws QueueError `topic-damaged` if an owner fails on a quarantined topic. The other owners run the call first
    * @throws QueueError `outcome-unknown` if the call fails after an owner has made changes
@@ -183,8 +183,9 @@ export class Router {
   ): Promise<T> {
     const { env } = this.#self;
     let mayHaveWritten = false;
-    // If an earlier write got no answer, `fail` turns a QueueError into `outcome-unknown`, because that write may have
-    // applied. It may even have caused the error, for example `settings-conflict`.
+    // If an earlier attempt sent a write and got no answer, that write may have applied. A retry's QueueError would
+    // wrongly suggest that nothing changed, so `fail` turns it into `outcome-unknown`. For example, a retry can get
+    // `settings-conflict` just because the first attempt succeeded.
     const fail = (error: unknown) =>
       Promise.reject(mayHaveWritten && error instanceof QueueError ? partlyDone(error) : error);
     const isLong = PEER_METHODS[method].bulk || PEER_METHODS[method].waits !== undefined;
@@ -205,9 +206,9 @@ export class Router {
       if (isLong && swapSignal(method, args)[1]?.reason === UNWANTED) throw UNWANTED;
       const mayRetry = !this.#self.isStopped || (method === 'settle' && this.#self.isDraining);
       if (!mayRetry) return fail(new QueueError('shutting-down'));
-      // Gives up when one outage has lasted `ownerWaitMs`. A long poll or bulk call can meet several outages, and each
-      // restarts the clock. A failure counts as a new outage if the attempt probably reached a working owner first.
-      // That is assumed if it began after a change of owners, and ran longer than `PEER_TIMEOUT_MS`.
+      // Gives up when one outage has lasted `ownerWaitMs`. A long poll or bulk call can run through several outages, so
+      // `outage` is reset if a working owner probably served the call in between. The signs are that this attempt began
+      // after a change of owners, and ran longer than `PEER_TIMEOUT_MS` before it failed.
       const wasServed = isLong && env.monotonic() - startedAt > PEER_TIMEOUT_MS;
       if (outage === null || (wasServed && ownerChanges > outage.ownerChanges))
         outage = { since: env.monotonic(), ownerChanges };
@@ -259,7 +260,8 @@ export class Router {
       return probed(env, (ending) => send([callId, ...args], ending), isRunning, signal);
     }
     if (waits === undefined || !signal?.aborted) return send(args, signal);
-    // If the signal is already aborted, asks for the current state without waiting. A local call behaves the same way.
+    // The long poll's signal is already aborted. So this asks the peer with a wait of 0, and returns the current state,
+    // as the local engine would.
     return send(args.with(signalAt, { ...options, [waits]: 0 }));
   }
 
@@ -279,7 +281,8 @@ export class Router {
       queue.metrics().peerCall(label),
       this.#self.env.monotonic,
       () => this.#self.peers.call({ ...peer, term }, method, args, timeoutMs, signal, this.#key),
-      // Healthy servers cancel long polls all the time. Counting those as errors would raise a false alert.
+      // Counts an unanswered call as an error, unless the caller cancelled it on purpose. Healthy servers cancel long
+      // polls all the time, so counting cancellations would raise a false alert.
       (error) => error instanceof PeerUnreachableError && (!signal?.aborted || signal.reason === LOST),
     );
   }
@@ -314,8 +317,8 @@ export class Router {
   }
 
   /**
-   * Calls a peer with a short time-out. If the peer does not answer, this API key's lease calls skip it until it
-   * recovers, so that it cannot delay workers.
+   * Calls a peer with a short time-out. If the peer does not answer, marks it as suspect. This API key's lease calls
+   * then skip the peer until it recovers, so that workers do not keep waiting for it.
    */
   async #callOrSuspect<A>(owner: Peer, method: 'lease' | 'ready', args: readonly unknown[]): Promise<readonly A[]> {
     const { env, joined } = this.#self;
@@ -323,7 +326,8 @@ export class Router {
     const [startedAt, timeoutMs] = [env.monotonic(), detector.leaseTimeoutMs(owner.name)];
     try {
       const answer = (await this.#send(owner, method, args, timeoutMs)) as readonly A[];
-      // Records the latency only if tasks were leased. An empty answer needs no commit, so it would hide a slow store.
+      // Records the latency, from which `leaseTimeoutMs` is computed, only if tasks were leased. An empty answer needs
+      // no commit, so it is fast even if the peer's store is slow.
       if (method === 'lease' && answer.length > 0) detector.noteLease(owner.name, env.monotonic() - startedAt);
       return answer;
     } catch (error) {

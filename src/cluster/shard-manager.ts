@@ -53,7 +53,8 @@ export interface ShardManagerContext extends ShardMoverContext {
  * - `withdrawing`: it is clearing its address, because it is cut off from other servers.
  * - `withdrawn`: its address is cleared, so it gives its shards away.
  *
- * After a failed write, the server keeps its state and retries, because the write may have applied anyway.
+ * If the write in `joining` or `withdrawing` fails, it may have applied anyway. So the server stays in that state, and
+ * repeats the write.
  */
 type JoinState = 'new' | 'joining' | 'joined' | 'withdrawing' | 'withdrawn';
 
@@ -72,17 +73,17 @@ export class ShardManager {
   #view: View = { servers: [], unreadable: new Set(), shards: [] };
   /** The servers, live or dead, that the last poll has passed to `detector.observe`. */
   #observed: readonly Server[] = [];
-  /** The term of each owner in `#view`, by the owner's name. See `termOf`. */
+  /** For each owner's name, the latest `since` timestamp among its shards in `#view` (`termOf`). */
   readonly #terms = new Map<string | null, number>();
   #address: string | null = null;
   #state: JoinState = 'new';
   /** Whether `isComplete` has been true at least once since the server joined. */
   #wasComplete = false;
-  /** When all shards last had a live owner, and this server had loaded its own. */
+  /** The last time at which all `#availableShards` had a live owner, and this server had loaded its own shards. */
   #allOwnedAt: number;
   /**
-   * Since when some shard has been without a live owner. Null: all shards have one. Unlike `#allOwnedAt`, this also
-   * counts the shards whose owner's journal cannot be read.
+   * The time since which at least one shard has had no live owner. Null: every shard has one. This covers all shards,
+   * also those whose owner's journal is unreadable.
    */
   #ownerlessSince: number | null = null;
   /** When `#cleanUp` last began, in monotonic time, and the servers that were presumed dead then. */
@@ -238,9 +239,9 @@ export class ShardManager {
   }
 
   /**
-   * All shards except those whose owner's journal is unreadable. Those must wait until a quorum of the journal's
-   * replicas answers again. Leaving them out keeps them from blocking this server's readiness and the moves of other
-   * shards.
+   * All shards, except the shards of owners whose journal is unreadable. An excluded shard cannot move until a quorum
+   * of that journal's replicas answers again. If it were included, it would keep this server from being ready, and keep
+   * other shards from moving.
    */
   get #availableShards(): readonly Shard[] {
     const { shards, unreadable } = this.#view;
@@ -253,11 +254,11 @@ export class ShardManager {
   }
 
   /**
-   * Whether a failover seems stuck: most shards have a live owner, and the former owners of the rest are fenced. This
-   * happens if the tables refuse the rows from a dead server's journal.
+   * Whether a failover seems stuck: most shards have a live owner, but the rest still belong to dead servers with
+   * closed journals. This happens if the new owner cannot write a dead server's journal records to the tables.
    *
-   * This server then reports that it is ready. All servers see the same stuck shards, so otherwise none would be ready,
-   * and the healthy shards would get no traffic.
+   * During a stuck failover, this server reports that it is ready. Without this exception, every server would report
+   * "not ready", and even the healthy shards would get no traffic.
    */
   get #isFailoverStuck(): boolean {
     const { servers, shards } = this.#view;
@@ -267,7 +268,7 @@ export class ShardManager {
     return !this.isLoading && !this.#awaitsShards && 2 * owned > shards.length && orphans.every(isFenced);
   }
 
-  /** Whether the shard table names this server for a shard that it does not serve. */
+  /** Whether the shard table assigns a shard to this server that it is not serving: not yet, or no longer. */
   get #awaitsShards(): boolean {
     return this.#view.shards.some(({ shard, owner }) => owner === this.name && !this.#context.store.owns(shard));
   }
@@ -287,8 +288,9 @@ export class ShardManager {
   }
 
   /**
-   * Whether to delete the journals of former servers now. This is due periodically, at the start, and when another
-   * server is presumed dead. With the period alone, short-lived programs would pile up their journals.
+   * Whether to delete the journals of former servers now. The clean-up runs at the start, at a fixed interval, and
+   * whenever one more server is presumed dead. Without the last trigger, the journals of short-lived programs would
+   * pile up between two intervals.
    */
   get #isCleanUpDue(): boolean {
     const { at, dead } = this.#cleaned;
@@ -336,7 +338,7 @@ export class ShardManager {
     if (hasRecovered || this.#liveOwners !== owners) onOwnersChanged();
     if (!this.#isAnnounced) this.#jobs.join.trigger();
     else if (this.#state === 'withdrawing' || this.#mustWithdraw) this.#jobs.withdraw.trigger();
-    // Skips rebalancing if a shard move ended during the read, because the view may predate that move.
+    // Rebalances only if no shard move has ended since this poll began. After such a move, `view` may be out of date.
     if (moves === this.#mover.moves) this.#jobs.rebalance.trigger();
     if (this.#isCleanUpDue) this.#jobs.cleanUp.trigger();
   }
@@ -344,8 +346,8 @@ export class ShardManager {
   async #join(): Promise<void> {
     const { store, prepare } = this.#context;
     if (this.#address === null || (this.#state === 'withdrawn' && this.#awaitsFirstJoin)) return;
-    // Tests that this server can read what it needs to load shards. Otherwise peers would give working shards to a
-    // server that cannot serve them.
+    // Calls `prepare` as a test: it throws if this server cannot read the settings and counts of prefixes, which it
+    // needs to load shards. Without the test, this server could join, receive shards, and then fail to serve them.
     if (this.#state !== 'joining' && this.#announcedPeers.length > 0) await prepare();
     if (this.#state !== 'joining') await this.#greet(this.#address);
     if (this.#isStopped) return;
@@ -358,12 +360,13 @@ export class ShardManager {
   }
 
   /**
-   * Whether this server must wait until `owners[0]` has rejoined the cluster. After a network partition, all servers
-   * may have left the cluster. They then rejoin behind that one server.
+   * Whether this server must let another server, `owners[0]`, rejoin the cluster first. After a network partition, all
+   * servers may have withdrawn. Then `owners[0]` rejoins first, and the others wait until it has an address again.
    */
   get #awaitsFirstJoin(): boolean {
     const [first] = this.owners;
-    // Waits only if `first` is trying to join (`candidate` is set). A CLI command with `--store` never tries.
+    // Waits only for a server that is trying to join, which its `candidate` address shows. `first` could also be a CLI
+    // command that runs with `--store`, and such a command never joins.
     return this.#announcedPeers.length === 0 && first?.name !== this.name && first?.candidate !== null;
   }
 

@@ -21,13 +21,16 @@ export interface ShardMoverContext {
   readonly store: CassandraStore;
   readonly env: Pick<Environment, 'timer' | 'random'>;
   readonly log: QueueLogger;
-  /** Reloads the settings of prefixes. Call it before serving a shard, once the former owner has stopped serving it. */
+  /**
+   * Reloads the settings of prefixes. Call it after a shard's former owner has stopped serving the shard, and before
+   * this server begins.
+   */
   prepare(): Promise<void>;
   /** Makes the engine load the counts and first timers of these shards, and begin to serve them. */
   enter(shards: readonly number[]): Promise<void>;
   /**
-   * Makes the engine stop serving shards. It sends its pending commit, calls `release`, and then drops the topics of
-   * the released shards.
+   * Makes the engine stop serving shards. The engine sends its pending commit, calls `release`, and then drops the
+   * topics of the released shards from memory.
    */
   leave<T>(release: () => T): T;
 }
@@ -82,8 +85,8 @@ export class ShardMover {
       for (const shards of take) await this.#take(shards).catch((error: unknown) => errors.push(error));
       if (errors.length > 0) throw errors.at(-1);
       for (const [recipient, shards] of give) {
-        // Gives no shard away while another is loading. `leave` discards all reads in flight, including those of the
-        // load. The loading topics would then never be served.
+        // Gives no shard away while any shard is loading. `leave` discards all of the engine's reads in flight. That
+        // would break the load, and the loading shard's topics would never be served.
         if (this.isLoading) return false;
         const released = leave(() => store.shardTable.release(shards));
         if (released.length === 0) continue;
@@ -140,9 +143,9 @@ export class ShardMover {
   }
 
   /**
-   * Hands shards that this server has stopped serving over to `recipient`. Retries until the shard table names the
-   * recipient, because no server serves the shards until then.
-   * @throws if the tables refuse some of their rows. This server then keeps the shards
+   * Hands the `released` shards over to `recipient`. This server has already stopped serving them, so they are
+   * unavailable until the shard table names the recipient. Therefore this method retries after errors.
+   * @throws if some rows of these shards cannot be written to the tables. This server then keeps the shards
    */
   async #give(released: readonly Shard[], recipient: string): Promise<void> {
     const { store, env } = this.#context;

@@ -30,9 +30,9 @@ export function plan(
   for (const { owner } of shards) if (counts.has(owner!)) counts.set(owner!, counts.get(owner!)! + 1);
   const leastLoaded = () => [...counts].reduce((a, b) => (b[1] < a[1] ? b : a));
   const mostLoaded = () => [...counts].reduce((a, b) => (b[1] > a[1] ? b : a));
-  // Failover comes first: while some shards have no live owner, a server takes its part of them, and gives none away. A
-  // server that may not own shards, for example after a network cut, skips this branch. So it can give its shards away
-  // even while a failover is stuck.
+  // Failover comes first: while some shards have no live owner, a server takes its part of those shards, and gives none
+  // away. The exception is a server that is not in `owners`, for example because it is cut off. Such a server goes on
+  // to the code below, so it can give its shards away even while a failover is stuck.
   if (free.length > 0 && owners.includes(self)) {
     const mine: Shard[] = [];
     for (const shard of free) {
@@ -47,11 +47,12 @@ export function plan(
   // The loop gives shards away from the end of this list, so shard 0 goes last. Moving shard 0 costs the most, because
   // it also holds the schedules, the API keys and the settings of prefixes.
   const own = shards.filter(({ owner }) => owner === self);
-  // Simulates the moves of all servers, but records only this server's moves. If each server ignored the moves of the
-  // others, each would give half of its shards to a new server. The drawback is that the shares stay uneven while one
-  // server cannot make its moves.
+  // Simulates the moves of all servers, one shard at a time, but records only this server's moves in `give`. The other
+  // servers' moves matter: without them, every server would give half of its shards to a new server. The drawback: if
+  // one server cannot make its moves, no other server makes up for it, and the shares stay uneven.
   while (own.length > 0) {
-    // A server without an address is not in `counts`. It counts as overloaded, and so gives all its shards away.
+    // If this server may not own shards, it is missing from `counts`. It then gets an infinite load, so that it gives
+    // all its shards away.
     const [giver, most] = counts.has(self) ? mostLoaded() : [self, Number.POSITIVE_INFINITY];
     const [recipient, least] = leastLoaded();
     if (most <= least + 1) break;

@@ -1,9 +1,10 @@
 /**
  * The store of API keys in a cluster. A server reads the keys from the owner of shard 0, or from the tables if that
- * owner is slow. A revocation succeeds only when the tables have it, so that it also reaches a cut-off server.
+ * owner is slow. A server that is cut off from that owner sees only the tables. So a revocation reports success only
+ * after it is written to the tables.
  *
- * A revocation changes two rows: the key's own, and `KEYS_VERSION`. The tables can briefly show the new version with
- * the old key, so a revocation waits until they have both.
+ * A revocation changes two rows: the key's own row, and the row `KEYS_VERSION`. The two can reach the tables at
+ * different times, so the revocation waits for both.
  *
  * Keys read from the tables are marked `isProvisional`, which makes the next refresh read them again.
  */

@@ -2,7 +2,9 @@
 import type { Environment } from '../api/environment.ts';
 import { backoffMs } from '../core/backoff.ts';
 
-/** The back-off between retries. Its maximum is low, because client calls wait for most of this work. */
+/**
+ * The back-off between retries. The maximum is low, because most retried work, such as a failover, blocks client calls.
+ */
 const BACKOFF = { backoffMs: 250, maxBackoffMs: 4_000 };
 
 /** The delay before the next attempt. @param failures consecutive failures, at least 1 */

@@ -9,8 +9,8 @@ import type { Session } from './membership.ts';
 import type { Router } from './router.ts';
 
 /**
- * Groups the leases by owner, and watches each group on its owner. The groups stay fixed during the call. If a shard
- * moves, its former owner answers early, and the worker's next call regroups them.
+ * Groups the leases by owner, and sends each owner a `watchLeases` call for its group. The groups stay fixed during the
+ * call. If a shard moves, its former owner answers early, and the worker's next call groups the leases anew.
  */
 export async function watchLeasesAtOwners(
   router: Router,

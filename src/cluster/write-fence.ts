@@ -9,9 +9,9 @@
  * floor, so that a key that aborts its calls cannot starve the writes of other keys (Q10).
  *
  * Floors miss one case: the shard moves, the retry goes to the new owner, and the caller exits. The former owner then
- * never learns the floor, and would accept the late write if the shard moved back. So a write also carries the peer's
- * *term*, as the caller knows it: the latest `since` timestamp of that peer's rows in the table `shard`. The peer
- * refuses the write if it has regained a shard after that term.
+ * never learns the floor, and would accept the late write if the shard moved back. So a write also carries a *term*:
+ * the time at which the peer last got a shard, as far as the caller knows (`since` in the table `shard`). The peer
+ * refuses the write if it has regained a shard after that time.
  *
  * A first try may still be running at the peer when its retry arrives. The retry waits for the first try to end.
  * Otherwise the first try could finish last, and overwrite a later write.
@@ -68,8 +68,9 @@ export class WriteFence {
   }
 
   /**
-   * Builds an RPC's fencing data: the current epoch, and some floors. A ping carries the floors of all API keys, and any
-   * other call only that of its own key. Both also carry `#commonFloor`.
+   * Builds an RPC's fencing data: the current epoch, and the floors (the lowest epochs that the peer may still accept).
+   * A ping carries the floors of all API keys. Any other call carries only the floor of its own key. Both kinds also
+   * carry `#commonFloor`.
    */
   stamp(key: string, isPing: boolean): Stamp {
     const floors: Floor[] = isPing ? [...this.#floors] : [[key, this.#floors.peek(key) ?? 0]];
@@ -85,8 +86,8 @@ export class WriteFence {
   }
 
   /**
-   * Records the floors of the calling peer.
-   * @returns false if this call's epoch is below its floor
+   * Records the floors in a peer's stamp: for each API key, the lowest epoch that this server may still accept.
+   * @returns false if the stamp's own epoch is below its key's floor, so a write with this stamp must be refused
    */
   receive([caller, key, epoch, floors]: Stamp): boolean {
     for (const [key, floor] of floors)

@@ -82,7 +82,10 @@ function withinSize(attempts: readonly PastAttempt[]): string {
   return `[${texts.join()}]`;
 }
 
-/** The suffix of `reason` when the server times out an attempt. A live worker reports its own time-outs. */
+/**
+ * The server appends this to `reason` when it times out an attempt itself. That suggests that the worker has died,
+ * because a live worker reports its own time-outs.
+ */
 export const UNREPORTED = ', without a report of its worker';
 
 /** Counts the attempts whose lease ran out without a report, as it does when a worker dies. */

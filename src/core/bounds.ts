@@ -20,7 +20,9 @@ export const SCHEDULE_PAYLOAD_BYTES = 256 * 1024;
 export const MAX_PAYLOAD_BYTES = { min: 1024, default: 1024 * 1024, max: 16 * 1024 * 1024 } as const;
 export const PROGRESS_BYTES = 64 * 1024;
 export const METADATA_BYTES = 8 * 1024;
-/** No more fields fit into `METADATA_BYTES`, because each takes at least six bytes of JSON. */
+/**
+ * The maximum number of metadata fields. Each takes at least six bytes of JSON, so no more fit into `METADATA_BYTES`.
+ */
 export const METADATA_FIELDS = Math.floor(METADATA_BYTES / 6);
 /**
  * The maximum nesting depth of a payload, a result and an HTTP body. Deeper values could overflow the stack of a peer
@@ -49,11 +51,14 @@ export const PRODUCER_ID_CHARACTERS = 64;
 export const RECEIPT_MS = 86_400_000;
 export const LEASE_TASKS = 1_000;
 /**
- * The maximum number of tasks of one ordered topic in a lease call (Q10). If the first task fails, one decision
- * rewrites them all. Each can hold `PROGRESS_BYTES` of progress.
+ * The maximum number of tasks that a lease call takes from one ordered topic (Q10). If the first task fails, one
+ * decision must rewrite the rows of all these tasks. Each row can hold `PROGRESS_BYTES` of progress.
  */
 export const ORDERED_LEASE_TASKS = 100;
-/** For the same reason, a lease call stops once the attempt histories of those tasks reach this size as JSON. */
+/**
+ * A lease call takes no more tasks from an ordered topic once their attempt histories exceed this size as JSON. If the
+ * first task fails, one decision must rewrite all these histories.
+ */
 export const ORDERED_HISTORY_BYTES = 512 * 1024;
 export const SETTLE_ITEMS = 1_000;
 export const LEASE_TOPICS = 1_000;
@@ -71,8 +76,8 @@ export const BULK_MS = 3_600_000;
 
 export const LEASE_MS = { min: 100, max: 12 * 3_600_000 } as const;
 /**
- * How long a client retries a settlement. After a restart or a failover, a lease that is overdue by more than this gets
- * no grace period.
+ * How long a client retries a settlement. After a restart or a failover, overdue leases get a grace period for such
+ * retries. A lease that is overdue by more than this time gets one only if a report on it has failed.
  */
 export const SETTLE_RETRY_MS = 3_600_000;
 export const RUN_MS = { min: LEASE_MS.min, max: 3650 * 86_400_000 } as const;
@@ -113,8 +118,8 @@ export const KEY_DESCRIPTION_BYTES = 1024;
 export const KEY_PREFIXES = 100;
 export const KEY_RATE = { perSecond: { min: 1, max: 1_000_000 }, burst: { min: 1, max: 1_000_000 } } as const;
 /**
- * An API key's share of the capacity that other keys leave free. `scoped` applies to keys with prefixes: if other
- * keys use 20 of 100, such a key may use 40.
+ * An API key's share of the capacity that other keys leave free. `scoped` applies to keys with prefixes, `allTopics` to
+ * the others. Example: if other keys use 20 of 100, a key with prefixes may use half of the remaining 80.
  */
 export const KEY_SHARE = { scoped: 1 / 2, allTopics: 3 / 4 } as const;
 /** The event loop turns that one call takes: one each to decide, to commit and to answer. */
@@ -147,13 +152,14 @@ export const KEY_TIME = {
   leaseTasks: 200,
   /**
    * While another tenant is active, a key's calls wait once the key has this many uncommitted bytes. Calls that keep
-   * leases alive are counted separately from the others. Each task counts `taskBytes` extra.
+   * leases alive have a separate count, so enqueues never hold them back.
    */
   windowBytes: 256 * 1024,
+  /** Each task of a call counts as this many extra bytes towards `windowBytes`. */
   taskBytes: 256,
 } as const;
 /**
- * The quota of schedules for a key with prefixes. A second, lower quota applies to cron patterns with a seconds field.
+ * The most schedules that a key with prefixes may have: `all` in total, and `bySecond` whose cron pattern has seconds.
  */
 export const KEY_SCHEDULES = { all: 100, bySecond: 5 } as const;
 /** The maximum number of ids in one `cancelTasks`. */

@@ -89,7 +89,10 @@ class Node<T> implements Place {
   }
 }
 
-/** The key of the branch for topics directly below a prefix. It cannot collide, because names are split at slashes. */
+/**
+ * The key of the branch for topics directly below a prefix. No other branch can have this key: their keys are the parts
+ * of a name between its slashes.
+ */
 const OWN_TOPICS = '/';
 /** The key of the top-level branch for items that belong to no tenant. */
 const NO_TENANT = '//';
@@ -127,7 +130,10 @@ export class FairLine<T> {
   }
 }
 
-/** Picks up to `count` items, round robin among tenants. So the items left out belong to the tenants with the most. */
+/**
+ * Picks up to `count` items, round robin among tenants. So the tenants with the most items are the ones that are cut
+ * off.
+ */
 export function inFairOrder<T>(items: readonly T[], nameOf: (item: T) => string, count: number): T[] {
   const line = new FairLine<T>();
   for (const item of items) line.add(nameOf(item), item);

@@ -57,7 +57,9 @@ export const isRecord = (value: unknown): value is Record<string, unknown> =>
 
 /** The fields of a task, a schedule or a report that hold a user's JSON or bytes. */
 export const CONTENT_FIELDS: ReadonlySet<string> = new Set(['payload', 'result', 'position']);
-/** The depth limit of `asLiteral`. It reaches each task's metadata, and ends the recursion in a cycle. */
+/**
+ * How many levels `asLiteral` copies. That is deep enough for each task's metadata, and stops the recursion in a cycle.
+ */
 const DEPTH = 4;
 
 /**
@@ -74,7 +76,10 @@ export function asLiteral<T>(value: T, depth = DEPTH): T {
   return literal as T;
 }
 
-/** Whether `asLiteral` copies a field. It skips content, signals, and objects with `toJSON` (except metadata). */
+/**
+ * Whether `asLiteral` must copy a field's value. It leaves `CONTENT_FIELDS`, `signal` and objects with `toJSON` as they
+ * are. It copies `metadata` even if that has `toJSON`.
+ */
 function needsCopy(field: string, value: unknown): boolean {
   if (typeof value !== 'object' || value === null || CONTENT_FIELDS.has(field) || field === 'signal') return false;
   return field === 'metadata' || !('toJSON' in value);

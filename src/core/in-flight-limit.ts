@@ -1,7 +1,9 @@
 /**
  * An in-flight limit bounds the requests that are under way to a database, by their number or their size (Q10). Tenants
- * get equal amounts, however large their requests are. A request counts only for a limited time. Otherwise one silent
- * partition would block all requests until its time-out.
+ * get equal shares of the capacity, however large their requests are.
+ *
+ * A slow request stops counting against the limit after `countsMs`. Otherwise requests to one unresponsive partition
+ * could fill the capacity, and block all others until they time out.
  */
 import { FairSemaphore } from './fair-semaphore.ts';
 import type { Runtime } from './runtime.ts';

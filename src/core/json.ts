@@ -76,8 +76,8 @@ const inside = (name: string | number, found: Fault): Fault => ({
 });
 
 /**
- * Types that JSON loses, by their `Object.prototype.toString` tag. Unlike `instanceof`, the tag works across Jest's
- * realms.
+ * The types whose content `JSON.stringify` drops, by their `Object.prototype.toString` tag. Unlike `instanceof`, the
+ * tag also works for values from another realm, as in Jest.
  */
 const LOST: Readonly<Record<string, Fault>> = {
   '[object Map]': fault('a Map', 'Object.fromEntries(map)'),
@@ -154,7 +154,10 @@ export function parseStored(text: string): unknown {
 
 /** V8 stores a string with one byte per character, unless a character lies beyond Latin-1. Then all take two. */
 const TWO_BYTE = /[\u0100-\uffff]/;
-/** Up to this length, `heapBytesOf` assumes one byte per character. A row's fixed overhead covers the difference. */
+/**
+ * Up to this length, `heapBytesOf` assumes one byte per character. If the text really takes two, the error is small,
+ * and the fixed overhead that is counted for each row covers it.
+ */
 const SHORT_TEXT = 256;
 
 /** The memory that the characters or bytes of a value take. */

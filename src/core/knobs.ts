@@ -59,8 +59,8 @@ export const KNOBS = {
   /** How many newly ready topics each feed remembers, to give them an early first turn (`newcomers.ts`). */
   newcomers: 50,
   /**
-   * A feed unparks its topics if a round finds at most this many. With more, a small tenant would wait long for its
-   * turns among the ready topics.
+   * If a feed's pass over the index finds at most this many parked topics, the feed unparks them. Unparking more would
+   * crowd the ready topics, and a small tenant would wait long for its turn.
    */
   fewTopics: 2_000,
   /** An enqueue unparks its topic if the topic has at most this many ready tasks. */
@@ -72,15 +72,15 @@ export const KNOBS = {
    * scan finds them. Otherwise new topics with ascending names could prolong one scan for ever.
    */
   listedLaterMs: 10_000,
-  /** The most index pages that one step of a feed reads, while it skips all their topics. */
+  /** If a feed skips all topics of an index page, it may read the next page in the same step, up to this many pages. */
   skippedPages: 32,
   /** At least this many empty feeds fit into the feeder's cache. A feed searches one prefix for parked topics. */
   selections: 2_000,
   /** The feeds may together hold this many names of topics, or more if the heap is large (`feed-cache.ts`). */
   feedNames: 20_000,
   /**
-   * The limit on feeds that wait to read the index. At the limit, a lease by prefix fails with `busy`. A call with an
-   * API key counts only that key's feeds, and its limit is `selections`.
+   * A lease by prefix fails with `busy` while this many feeds wait to read the index. For a call with an API key, only
+   * that key's feeds count, and the limit is `KNOBS.selections` instead.
    */
   waitingFeeds: 10_000,
   /**
@@ -119,13 +119,16 @@ export const KNOBS = {
   /** How long one read or write counts against its transfer window. */
   transferMs: 1_000,
   /**
-   * How far the cache may grow during one read. The read's pin keeps all newly cached rows from being evicted. Above
-   * this limit, the cache drops the pin, and the read restarts.
+   * How far the cache may grow during one read. A running read pins all newly cached rows, so they cannot be evicted.
+   * If the cache grows by more than this, it unpins them, and the read restarts.
    */
   pinnedBytes: 64 * MIB,
   /** A topic with many open tasks can load slowly. After this time, a batch of topics continues without it. */
   slowLoadMs: 250,
-  /** The memory for slow loads that have not ended, about 4,000. Topics beyond it are unavailable for a moment. */
+  /**
+   * The memory for unfinished slow loads of topics (`slow-loads.ts`), enough for about 4,000. While it is used up,
+   * further slow loads are refused, and their topics are briefly unavailable.
+   */
   pendingLoadBytes: 32 * MIB,
   /**
    * A topic loads separately from its batch if one of its logs has more pages of open tasks than this
@@ -139,8 +142,8 @@ export const KNOBS = {
   /** Content up to this parsed size is decoded without reserving memory. */
   smallContentBytes: 16 * KIB,
   /**
-   * The number of loads that a usual decision needs: one each for the topic, message ids, tasks and content. After each
-   * further load, the call yields to the event loop.
+   * The number of loads that a usual decision needs: one each for the topic, message ids, tasks and content. A call
+   * that needs more yields to the event loop after each extra load.
    */
   usualLoads: 4,
   /**
@@ -158,7 +161,7 @@ export const KNOBS = {
    * tasks.
    */
   topicsPerLease: 32,
-  /** Roughly how many topics a lease call tries before it gives up, if their limits forbid a lease or a prefetch. */
+  /** A lease call gives up after it has tried about this many topics whose limits forbid a lease or a prefetch. */
   skippedTopics: 1_000,
   /**
    * A peer can ask this server how many tasks are ready. The server counts the tasks of at most this many parked topics
@@ -199,7 +202,10 @@ export const KNOBS = {
    * and commits of callers queue behind these reads. After a failover, many callers return at just that moment.
    */
   backgroundTopics: 8,
-  /** How long one woken lease call may read rows or search before the other waiting calls wake. */
+  /**
+   * When tasks become ready, the server first wakes only one waiting lease call. If that call is still loading rows or
+   * searching after this time, the server wakes the other calls too.
+   */
   wokenCallMs: 200,
   /** The delay between telling a peer about a topic's ready tasks, and offering the remaining tasks to other calls. */
   peerOfferMs: 50,
@@ -213,12 +219,15 @@ export const KNOBS = {
    */
   serviceBacklog: 1_000,
   /**
-   * The server may shed topics (evict them despite due work) while more than this many wait for the services. It also
-   * sheds them if they take too much memory. The timer reader pauses in both cases, so the services catch up before it
-   * reloads those topics.
+   * The server may shed topics (evict them despite due work) while more than this many wait for the services. If the
+   * waiting topics take too much memory, it sheds them below this number too. The timer reader pauses meanwhile, so the
+   * services catch up before the shed topics are reloaded.
    */
   shedBacklog: 3_000,
-  /** The timer look-ahead starts when the timer reader lags by more than this. It also sleeps this long when idle. */
+  /**
+   * The timer look-ahead preloads topics when the timer reader lags by more than this time. While the look-ahead has no
+   * work, it sleeps for the same time.
+   */
   lookaheadMs: 250,
   /** The page size of the timer look-ahead, and the size of its sample of due timers. */
   lookaheadRows: 1_000,
@@ -269,7 +278,8 @@ export const KNOBS = {
   /** Lease calls get smaller answers while more bytes of leased rows than this wait to be parsed (Q10). */
   grantedBytes: 4 * ANSWER_BYTES,
   /**
-   * The size limit of each cache in `scheduling/lease-grace.ts`. They record when workers' reports failed at the store.
+   * The size limit of each cache in `scheduling/lease-grace.ts`. These caches record when the store failed to accept
+   * workers' reports.
    */
   refusalBytes: 4 * MIB,
 
@@ -294,8 +304,8 @@ export const KNOBS = {
   /** The maximum number of results in the query cache. */
   cachedResults: 64,
   /**
-   * The maximum memory of all cached query results. A result also keeps its topics in the heap after their eviction.
-   * The same limit applies separately to those topics (Q10).
+   * The maximum memory of all cached query results. It is also a second, separate limit: on evicted topics that stay in
+   * the heap because a cached result refers to them (Q10).
    */
   cachedResultBytes: 12 * MIB,
 
@@ -343,7 +353,10 @@ export const KNOBS = {
    * A small heap lowers the limit.
    */
   unwrittenBytes: 64 * MIB,
-  /** The most memory of written rows that slow reads keep in the row buffer. A small heap lowers the limit. */
+  /**
+   * The memory limit for rows that the tables already have, but that stay in the row buffer for a running read. A small
+   * heap lowers the limit.
+   */
   bufferPinBytes: 16 * MIB,
   /**
    * Backpressure: the engine throttles writes while the write-behind has more writes under way than this, one for each
@@ -403,8 +416,8 @@ export const KNOBS = {
   /** How long a server waits to poll a peer again, if the peer answered early and lease calls still wait. */
   repollMs: 250,
   /**
-   * The most long polls at peers that a server keeps open between lease calls. Each set of topics and priorities that
-   * workers ask for takes one at each peer, and each takes a connection.
+   * The most long polls to peers that a server keeps open between lease calls. The server needs one poll at each peer
+   * for each set of topics and priorities that workers ask for. Each poll occupies a connection.
    */
   idleWatches: 2_048,
   /** The size of the cache that records, for each set of topics and priorities, which server a lease asks first. */

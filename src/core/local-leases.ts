@@ -4,7 +4,9 @@
  * the reaper skips a local lease while `isExtensionLate` is true.
  */
 
-/** The grace period in which the reaper spares a lease whose extension is late. In milliseconds since 1970. */
+/**
+ * The grace period in which the reaper spares a lease whose extension is late. Both times are milliseconds since 1970.
+ */
 export interface Cover {
   readonly from: number;
   readonly until: number;

@@ -87,7 +87,8 @@ const SHORT_NAME = 16;
 
 /** Compares names as the databases do: by their bytes in UTF-8. The operator `<` would sort emoji before U+E000. */
 export function compareNames(a: string, b: string): number {
-  // The native comparison is far faster for long names, and right unless both have a unit that `codePointRank` changes.
+  // Uses `<` for long names, because it is far faster than the loop. `<` can give the wrong order only if both names
+  // contain a code unit from U+D800 up (`HIGH_UNIT`).
   if (a.length > SHORT_NAME && !(HIGH_UNIT.test(a) && HIGH_UNIT.test(b))) return a < b ? -1 : Number(a > b);
   for (let i = 0; i < a.length && i < b.length; i++) {
     const [one, other] = [a.charCodeAt(i), b.charCodeAt(i)];

@@ -11,9 +11,11 @@ export interface PresentWorker {
 }
 
 /**
- * Whether `present` has a worker of this name whose API key covers all of these prefixes. It compares prefixes instead
- * of keys, because a worker may reconnect with a new key. Covering only some prefixes is not enough. Otherwise one
- * tenant could use the name of a worker that serves many tenants, and so hide that worker's death.
+ * Whether `present` has a worker of this name whose API key covers all of `prefixes`. It compares prefixes instead of
+ * keys, because a worker may reconnect with a new key.
+ *
+ * If covering one prefix were enough, a tenant could connect under the name of a worker that serves many tenants. That
+ * worker would then seem present after it has died.
  */
 export const isPresent = (present: readonly PresentWorker[], { worker, prefixes }: PresentWorker): boolean =>
   present.some((other) => other.worker === worker && covers(other.prefixes, prefixes));

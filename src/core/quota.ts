@@ -38,9 +38,9 @@ export const roomInShare = ({ limit, share }: { limit: number; share: number }, 
   Math.ceil((limit - (total - own)) * share) - own;
 
 /**
- * Caps how much of a budget one API key's leases count as used (Q10). Without the cap, a key above its share could shut
- * out the others. A key can exceed its share after its leases were granted: a server inherits them from a peer, or the
- * key's topics grow.
+ * The most usage that one API key's leases are counted with, in a budget of size `limit` (Q10). Their real usage can be
+ * higher: the server may inherit leases from a peer, or the leased topics may grow. If all of it counted, that key
+ * could leave no room for the others.
  */
 export const mostCountedOf = (limit: number): number => Math.ceil(limit * KEY_SHARE.allTopics);
 

@@ -16,7 +16,8 @@ const NUMBERS = /(\b[45]\d\d\b(?!\.\d| ?m?s\b))|\b[0-9a-f]{8}[0-9a-f-]*\b|\d+(?:
 /** Matches the codes of HTTP and SMTP that failures usually have. */
 const COMMON_STATUS = /^(?:40[0-589]|41[035]|42[129]|45[0-2]|50[0-4]|55[0-4])/;
 /**
- * Matches the text before an id, as in `order 404`, `#404`, `id=404` or `/orders/404`, or before an amount of money.
+ * Matches the text before a number that is probably an id (`order 404`, `#404`, `id=404`, `/orders/404`) or an amount
+ * of money (`$404`).
  */
 const BEFORE_ID = /(?:[a-z] |[#/$€£¥-]|id\W{1,4})$/i;
 /** Matches the rest of a phone number or of a street address, as in `(415) 555-0100` or `404 Main Street`. */

@@ -74,8 +74,8 @@ const LONGEST_REST_MS = 20;
 const MOST_RESTED_TURNS = 100;
 
 /**
- * Yields to the event loop once for each millisecond that the work took. Node accepts only one connection in a turn. If
- * all turns were long, a health check or a peer would wait for seconds behind a burst of connections.
+ * Yields to the event loop once for each millisecond of `workMs`, so that short turns follow a long one. Node accepts
+ * only one connection per turn. With only long turns, a health check could wait for seconds behind other connections.
  * @returns the milliseconds that other work took in these turns
  */
 export async function restAfter(runtime: Pick<Runtime, 'soon' | 'monotonic'>, workMs: number): Promise<number> {

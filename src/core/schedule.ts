@@ -66,8 +66,9 @@ export interface ScheduleState {
   readonly lastFiredFor: number | null;
   /** The last firings, as `formatRuns` writes them. */
   readonly lastTasks: string;
-  /** The number of enqueued firings. `missed` counts the skipped firings. */
+  /** The number of enqueued firings. */
   readonly fired: number;
+  /** The number of skipped firings. */
   readonly missed: number;
   /** Why the topic refused the last firing. Null: the topic accepted it. */
   readonly refusal: string | null;

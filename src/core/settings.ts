@@ -25,7 +25,8 @@ interface Values {
 }
 
 /**
- * The definition of one setting. A null default requires an `example`. Other settings accept null only if `nullable`.
+ * The definition of one setting. If its default is null, it needs an `example`. If it has another default, it accepts
+ * null only with `nullable`.
  */
 type Definition<T extends keyof Values> = { readonly type: T; readonly about: string } & (
   | { readonly default: Values[T]; readonly example?: Values[T]; readonly nullable?: true }
@@ -139,7 +140,10 @@ const UNITS: Partial<Record<keyof Values, string>> = {
 /** Returns the description of a setting with its unit added, for APIs that take plain numbers. */
 export const describeSetting = ({ about, type }: Setting): string => about.replace(/(?= Null: )|$/, UNITS[type] ?? '');
 
-/** Replaces stored settings that cannot be parsed. It pauses the topic, because those settings may have had limits. */
+/**
+ * The settings that apply if the stored ones cannot be parsed. They pause the topic, because the unreadable settings
+ * may have had limits that leases would now break.
+ */
 export const FALLBACK_SETTINGS = { paused: true } as const;
 
 /** Parses the stored settings of a topic or prefix. Null: the text is not a JSON object, or a value is unusable. */

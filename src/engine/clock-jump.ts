@@ -3,8 +3,9 @@ import { JUMP_MS } from '../core/runtime.ts';
 import { StoreUnavailableError } from '../storage/store.ts';
 
 /**
- * Returns a check that throws if the clock has jumped forward since this call. A command reads the time once, before it
- * loads rows. If the clock then jumps by an hour, a task with a delay of ten minutes would be due at once.
+ * Returns a function that throws if the clock has jumped forward since `watchForJump` was called. A command reads the
+ * time once, before it loads rows. Without this check, a jump of an hour during the load would make a new task with a
+ * delay of ten minutes due at once.
  */
 export function watchForJump(env: Pick<Environment, 'now' | 'monotonic'>): () => void {
   const offset = env.now() - env.monotonic();

@@ -5,8 +5,8 @@ import type { TaskRow } from '../storage/tables.ts';
 import { isFailure } from './state/task-row.ts';
 
 /**
- * Raise a counter of tasks or firings only after their commit is durable. The exception is `countTransition`: it may
- * run inside a decision, because a rollback reverses it.
+ * Callers must raise a counter of tasks or firings only after the commit is durable, because a rollback does not lower
+ * it again. The exception is `countTransition`: a rollback reverses its counts, so it may run inside a decision.
  */
 export class Counters {
   enqueued = 0;

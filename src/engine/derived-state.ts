@@ -83,8 +83,9 @@ export class DerivedState implements StateObserver {
 
   onTopicChanged(topic: Topic): void {
     this.#engine.leases.recharge(topic);
-    // A change of only index entries needs no scheduler update. A parked topic is the exception: the feeder may have
-    // missed it under its old entries. The scheduler then unparks the topic, or has the feeder search again.
+    // Skips the scheduler while `indexEntries` is updating, because that changes no task. A parked topic is never
+    // skipped: the feeder may have missed it in the outdated index. `scheduler.update` then unparks the topic, or makes
+    // the feeder search again.
     if (topic.isParked || !this.#engine.indexEntries.isUpdating) this.#engine.scheduler.update(topic);
   }
 
@@ -125,7 +126,8 @@ export class DerivedState implements StateObserver {
       state.quarantine(topic, (error as Error).message);
     }
     // Parks a topic that was loaded with ready tasks, so that it cannot overtake other topics that wait for the feeder.
-    // A fully loaded shard parks nothing: the feeder skips such a shard, and would never unpark the topic.
+    // The exception is a topic in a fully loaded shard. The feeder skips such shards, so it would never unpark the
+    // topic.
     topic.isParked = topic.hasReady(null) && !this.#engine.shards.loaded.has(topic.shard);
     state.residents.update(topic);
     leases.recharge(topic);
@@ -137,7 +139,7 @@ export class DerivedState implements StateObserver {
   }
 
   /**
-   * Moves the cursors of a log past settled tasks, once their rows are cached.
+   * Moves the cursors of a log past settled tasks, as far as the rows of those tasks are in the cache.
    * @returns how far the scan cursor moved
    */
   skipSettled(log: Log): number {
@@ -197,7 +199,8 @@ export class DerivedState implements StateObserver {
   }
 
   readonly #restoreTotals = ({ topic, before, after }: TaskChange): void => {
-    // Skips the lease index for a topic that was handed over or quarantined, because its leases are already dropped.
+    // Undoes the change in the lease index, unless the topic was handed over or quarantined. The index has already
+    // dropped all leases of such a topic.
     if (!topic.isHandedOver && topic.damage === null) this.#replaceLease(topic.log(after.tier), after, before);
     countTransition(this.#engine, before, after, -1);
     this.#engine.activity.count(topic, before, after, -1);

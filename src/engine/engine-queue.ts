@@ -77,7 +77,8 @@ export class EngineQueue extends QueueBase implements Queue {
       leaseEnded: (task) => {
         if (!this.#events.isIdle) this.#events.notify(formatLeaseToken(task.leaseId!, task));
       },
-      // Logs the task's `UID.PLACE` id, because its usual id contains the message id, which may be confidential.
+      // Logs the task's id in the form `UID.PLACE` (its uid, and where it was enqueued). The usual form contains the
+      // message id, which may be confidential.
       failed: (task, isLost) =>
         warn(
           { topic: task.topic, id: placeIdOf(task), worker: task.worker, attempt: task.attempt },
@@ -157,8 +158,8 @@ export class EngineQueue extends QueueBase implements Queue {
   applyPrefix(row: PrefixRow): Promise<void> {
     return this.#run(async () => {
       await applyPrefix(this.#engine, row);
-      // Confirms by a commit that this server still owns its shards. If not, the call must fail, because the new owner
-      // may still have the old settings.
+      // Waits for a commit, which fails if another server has taken this server's shards over. `applyPrefix` must fail
+      // in that case, because the new owner may still have the old settings.
       await this.#engine.execute(() => null);
     });
   }
@@ -181,7 +182,7 @@ export class EngineQueue extends QueueBase implements Queue {
   /**
    * Stops serving the topics of some shards, after sending their last changes to the store.
    * @param release makes the store give up those shards
-   * @throws StoreUnavailableError if a rollback is pending. It needs the cached rows that a hand-over would evict
+   * @throws StoreUnavailableError if a rollback is pending. The hand-over would evict rows that the rollback needs
    */
   releaseShards<T>(release: () => T): T {
     this.#engine.commits.flush();
@@ -240,12 +241,15 @@ export class EngineQueue extends QueueBase implements Queue {
     );
   }
 
-  /** Like `lease`, but `interrupt` only ends the wait. The caller still gets any tasks that were already leased. */
+  /**
+   * Like `lease`, but an abort of `interrupt` only ends the wait for tasks. The caller still gets any tasks that were
+   * already leased, whereas `lease` would release them.
+   */
   leaseUntil(request: LeaseRequest, interrupt: AbortSignal | undefined): Promise<readonly LeasedTask[]> {
     return this.#run(async () => {
       const tasks = await leaseOrWait(this.#engine, checkLease(request), interrupt);
-      // A stopped or fenced engine returns at once instead of waiting for tasks. The call must fail, or the caller
-      // would retry in a busy loop.
+      // Throws instead of returning no tasks if the engine is stopped or fenced. Such an engine never waits for tasks,
+      // so the caller would otherwise retry in a busy loop.
       if (tasks.length === 0 && this.#engine.scheduler.waiters.isStopped) throw new QueueError('shutting-down');
       return decodeGrants(this.#engine, tasks);
     }).catch(rethrowWithTopic);
@@ -306,7 +310,7 @@ export class EngineQueue extends QueueBase implements Queue {
     return this.#engine.metrics;
   }
 
-  /** See `LeaseIndex.count`. */
+  /** Counts this server's leases, at most `mostPerKey` for each API key (see `LeaseIndex.count`). */
   leasedCount(mostPerKey = Number.POSITIVE_INFINITY): number {
     return this.#engine.leases.count(mostPerKey);
   }
@@ -335,7 +339,8 @@ export class EngineQueue extends QueueBase implements Queue {
   }
 
   /**
-   * Stops once `delivered` resolves. Starts a lease grace first, because the HTTP server accepts no more reports.
+   * Stops the queue once `delivered` resolves. First starts a lease grace, a short period in which no lease runs out.
+   * Workers need that time, because the stopping HTTP server no longer lets them extend or settle their leases.
    * @param delivered resolves when the HTTP server has sent or released all tasks that it has leased
    */
   stopAfter(delivered: Promise<void>): Promise<void> {
@@ -344,8 +349,8 @@ export class EngineQueue extends QueueBase implements Queue {
   }
 
   /**
-   * Whether the services are still making due tasks ready: delayed tasks, retries, and firings of schedules. False
-   * while the store refuses commits, because waiting would not help.
+   * Whether the services are still making due tasks ready: delayed tasks, retries, and firings of schedules. Returns
+   * false while the store refuses commits: the services cannot catch up then, so a caller should not wait for them.
    */
   get isCatchingUp(): boolean {
     const { scheduler, schedules, shards, commits } = this.#engine;
@@ -384,8 +389,8 @@ export class EngineQueue extends QueueBase implements Queue {
   }
 
   /**
-   * Runs an operation. On a local store, it retries a read-only operation after a `StoreUnavailableError`. A read waits
-   * for a shared commit, so on a full disk another call's write can make the read fail.
+   * Runs an operation. On a local store, retries a read-only operation after a `StoreUnavailableError`. The error may
+   * belong to another call: a read waits for a shared commit, which fails if another call's write finds the disk full.
    */
   async #invoke(name: QueueOperation, args: readonly unknown[]): Promise<unknown> {
     for (let attempt = 1; ; attempt++) {
@@ -409,7 +414,8 @@ export class EngineQueue extends QueueBase implements Queue {
     try {
       return await call();
     } catch (error) {
-      // Before reporting damage, checks whether this server is fenced. A new owner's writes can look like damage.
+      // If this server is fenced, throws the `FencedError` instead of the damage. Rows that the new owner has changed
+      // can look damaged to the old owner.
       const fence = error instanceof StoreDamagedError ? await this.#fenceError() : null;
       throw toQueueError(fence ?? error);
     } finally {
@@ -453,7 +459,7 @@ export class EngineQueue extends QueueBase implements Queue {
   }
 }
 
-/** The result of a single task. @throws QueueError if the task was refused */
+/** Returns the only result of an enqueue of one task. @throws QueueError if the task was refused */
 function accepted([result]: readonly EnqueueResult[]): EnqueueResult {
   if (result!.id === null) throw new QueueError(result!.code as ErrorCode, result!.detail);
   return result!;

@@ -80,7 +80,8 @@ import { type Pacer, WriteWindow } from './writing/write-window.ts';
 
 /**
  * The maximum bytes of large rows that one decision may load or rewrite. That is far more than a step
- * (`KNOBS.stepBytes`) or the largest row. If a bug reaches this limit, one call fails instead of the whole process.
+ * (`KNOBS.stepBytes`) or the largest row needs. If a bug reaches this limit, one call fails, instead of the whole
+ * process running out of memory.
  */
 const MAX_DECISION_BYTES = 128 * 1024 * 1024;
 const FULL_OF_LEASES =
@@ -91,7 +92,7 @@ const DEFAULT_SPARE_TOPICS = 10_000;
 export interface ClusterCalls extends Pick<Queue, 'enqueue' | 'task' | 'topic' | 'recentEvents' | 'backlogs'> {
   /** Sends each log that may need a repair, as found by the completion scanner, to the server that owns it. */
   readonly rescue: (scannedLogs: readonly ScannedLog[]) => Promise<unknown>;
-  /** Whether a live server owns a topic. If not, a call for it waits for up to `KNOBS.ownerWaitMs`. */
+  /** Whether a live server owns a topic. A call for a topic without an owner waits for up to `KNOBS.ownerWaitMs`. */
   hasOwner(topic: string): boolean;
 }
 
@@ -114,8 +115,8 @@ export interface EngineOptions
   /** The queue of the whole cluster. Absent: this server owns all topics. */
   readonly cluster?: ClusterCalls;
   /**
-   * The budget of the completion scanner. False turns the scanner off. That suits a virtual clock, where skipping a
-   * week would run ten thousand scans.
+   * The budget of the completion scanner. False turns the scanner off. Use false with a virtual clock: otherwise
+   * advancing that clock by a week would run ten thousand scans.
    */
   readonly scanner?: ScannerOptions | false;
   /** Whether the history recorder and the run recorder run. Default: false, which suits a virtual clock. */
@@ -128,9 +129,11 @@ export interface EngineOptions
 
 export interface EngineListeners extends Listeners {
   schedulesDue(names: readonly string[]): void;
-  /** See `EvictionEvents.canPostpone`. */
+  /** Whether the services can postpone their work on a topic, so that it may be shed (`EvictionEvents.canPostpone`). */
   canPostpone(topic: string): boolean;
-  /** A topic is evicted with due work (shed). The services must dequeue it, or their queues would grow. */
+  /**
+   * Reports that a topic is shed. The services must remove it from their queues, or those queues would keep growing.
+   */
   shed(topic: string): void;
   /** These shards have due timers in the stored timer index, which the timer reader must read. */
   shardsDue(shards: readonly number[]): void;
@@ -144,15 +147,15 @@ export interface EngineListeners extends Listeners {
 
 interface ExecuteOptions {
   /**
-   * The decision's limit for the bytes of large rows that it loads, and for those that it rewrites. On a remote store,
-   * the limit also applies to all bytes that the decision writes.
+   * Limits the bytes of large rows that the decision may load, and the bytes of large rows that it may rewrite. On a
+   * remote store, it also limits the total bytes that the decision writes.
    */
   readonly maxBytes?: number | undefined;
   /** Receives the size of each run of the decision, and may delay the next run (see `WriteWindow`). */
   readonly pacer?: Pacer;
   /**
-   * Whether the decision continues work that has begun, such as a purge. It then waits for the write throttle without
-   * a time limit, because failing with `busy` would leave the work half done.
+   * Whether the decision continues long work that has already begun, such as a purge. Such a decision waits for the
+   * write throttle without a time limit. Otherwise it could fail with `busy`, and leave the work half done.
    */
   readonly isLongWork?: boolean;
 }
@@ -192,8 +195,8 @@ export class Engine {
   /** The timer for the next firing of each schedule. */
   readonly schedules: TimerQueue<string>;
   /**
-   * Keeps a schedule from changing while it fires. Message ids are unique only within a topic, so a firing that is
-   * retried after a change of topic would enqueue a duplicate.
+   * Keeps a schedule from changing while it fires. Otherwise the schedule could get a new topic between a firing and
+   * its retry. The retry would then enqueue a duplicate, because message ids are unique only within a topic.
    */
   readonly scheduleLocks = new KeyedMutex();
   /** A timer for each prefix that has no settings left. When it fires, the prefix cleaner frees the prefix's row. */
@@ -225,7 +228,8 @@ export class Engine {
     this.walkPrefixes = on.walksDue;
     this.logFailedRead = on.readFailed;
     this.backOff = (error) => {
-      // Ignores topics that are only slow to load. If such a load fails, `onSlowLoadFailed` below starts the back-off.
+      // `TopicsLoadingError` means that the load is slow but still running, so it needs no back-off. If that load fails
+      // later, `onSlowLoadFailed` below starts the back-off.
       if (error instanceof TopicsLoadingError) return;
       on.readFailed(error);
       this.scheduler.backOff(error.topics);
@@ -291,8 +295,8 @@ export class Engine {
 
   /**
    * Runs a decision, and returns its answer when everything that the answer depends on is durable.
-   * @param decide the decision. It is rolled back and run again after each cache miss, and after a write of its large
-   * content. So it must have no side effects except through `state`
+   * @param decide the decision. It may run several times, so it must have no side effects except through `state`. The
+   * engine rolls it back and reruns it after a cache miss, or after writing large content ahead of the commit
    * @param needsCommit says whether an answer must wait for a commit. It may return false if no client will see the
    * answer. On a local store, every answer waits regardless
    * @throws DecisionTooLargeError, QueueError `busy`, the errors of `decide`, and those of `Store.read` and
@@ -329,12 +333,14 @@ export class Engine {
         if (!(answer instanceof CacheMiss)) {
           workingSet?.unpin();
           releaseContent = this.writeAhead.end(decide);
-          // Counts large content in full, because the commit must write it if its write-ahead has failed.
+          // Adds the full size of large payloads and results. They are usually written ahead of the commit, but if that
+          // write has failed, the commit must carry them.
           if (commits.isRemote) writtenBytes += newContentBytes(state.changedRows);
           else writtenBytes += trimBytes(state, this.store.trimRows) + scatterBytes(state);
           if (this.steps.areShort) writtenBytes += rewriteBytes(state, this.steps.bytes);
           if (needsCommit(answer) || !commits.isRemote) await commits.join(writtenBytes);
-          // Starts a commit without waiting for it, to store the changes or to trigger eviction.
+          // The answer need not wait, but a commit may still be needed: to store the changes, or because memory is over
+          // budget and eviction runs only after commits.
           else if (state.hasChanges || (loads > 1 && state.residents.isOverBudget)) void commits.join(writtenBytes);
           return answer;
         }
@@ -349,7 +355,8 @@ export class Engine {
         } else {
           workingSet ??= new WorkingSet(loader, state.residents.cache, maxBytes);
           await workingSet.load(answer);
-          // Treats a long chain of loads as long work. SQLite answers synchronously, so it would block the event loop.
+          // After unusually many loads, lets other calls run. SQLite answers synchronously, so without this yield a
+          // long chain of loads would block the event loop.
           if (loads > KNOBS.usualLoads) await loader.yieldIfTurnIsLong(answer.topic);
           if (pacer !== undefined) await pacer.beforeRerun(workingSet.reservedBytes);
         }
@@ -371,8 +378,8 @@ export class Engine {
 
   /**
    * The most bytes that a decision may write to a remote store. Commits are stored in order, so a large one delays all
-   * tenants (Q10). The limit is therefore lower while a tenant is active. That applies only if the caller has passed
-   * its own `maxBytes`, because such a caller can split the decision.
+   * tenants (Q10). While a tenant is active, the limit therefore drops to `KNOBS.recordBytes`. It drops only for a
+   * caller that has passed its own `maxBytes`, because only such a caller can retry with a smaller decision.
    */
   #writeLimit(maxBytes: number): number {
     const mustStaySmall = maxBytes < MAX_DECISION_BYTES && this.env.isTenantActive?.();
@@ -411,7 +418,8 @@ export class Engine {
       const options = { maxBytes: step.length > 1 ? this.steps.bytes : undefined, isLongWork: offset > 0 };
       try {
         results.push(...(await this.execute(() => decideStep(step), undefined, options)));
-        // Grows the steps again. Otherwise a few large items at the start would cause a commit for each small one.
+        // Doubles the step size after a success, up to `maxItems`. Otherwise a few large items could shrink the step
+        // size to 1, and each small item after them would need its own commit.
         size = Math.min(maxItems, 2 * size);
       } catch (error) {
         if (error instanceof DecisionTooLargeError && step.length > 1) {
@@ -426,8 +434,9 @@ export class Engine {
 
   /**
    * Like `execute`, for one step of long work on a topic. The step first waits for its turn in the step scheduler
-   * (Q10). On a remote store, it also waits for room in the write window, and for the scheduler again after each load.
-   * The reason is that a remote store answers in a later turn of the event loop.
+   * (Q10).
+   * On a remote store, the step also waits for room in the write window. It also needs a new turn after each load,
+   * because a remote store answers only after the previous turn is over.
    */
   async step<A>(topic: string, decide: () => A, maxBytes?: number): Promise<A> {
     await this.steps.turn(topic);
@@ -447,9 +456,9 @@ export class Engine {
   }
 
   /**
-   * Like `resumableStep`, for a decision that ends up to `count` tasks. If the decision is too large, retries with
-   * fewer tasks. The size is unknown in advance: ending a small task also releases any debounced task that waits for it
-   * (`HELD`), and that task may be large.
+   * Like `resumableStep`, for a decision that ends at most `count` tasks. If the decision is too large, retries with
+   * fewer tasks. The caller cannot know the size in advance: ending a small task also rewrites any debounced task that
+   * waits for it (`HELD`), and the debounced task may be large.
    */
   shrinkingStep<A>(topic: string, count: number, decide: (count: number) => A): Promise<A> {
     return withShrinking(Math.min(count, this.steps.rows), (fewer, maxBytes) =>
@@ -476,7 +485,7 @@ export class Engine {
     return !this.state.topics.has(topic) && this.shards.loaded.has(shardOfRow('topic', { topic }, this.store.shards));
   }
 
-  /** Whether all active topics of the whole store are resident and none is parked. */
+  /** Whether every shard of the store is fully loaded here: all active topics are resident, and none is parked. */
   get hasLoadedAll(): boolean {
     return this.shards.loaded.size === this.store.shards;
   }
@@ -497,8 +506,8 @@ export class Engine {
     const eviction = this.state.residents.handOver(isLost, KNOBS.evictionsPerTurn);
     const evictSome = (isFirstStep = false): void => {
       if (!eviction.next().done) this.env.soon(evictSome);
-      // Wakes all waiting lease calls when the eviction is done. A call checks only the first ready topics. If those
-      // were all in lost shards, it has missed the tasks of other topics.
+      // Wakes all waiting lease calls when the eviction is done. A lease call checks only the first few ready topics.
+      // If those were all hidden topics of lost shards, the call went to sleep although other topics had tasks.
       else if (!isFirstStep) this.scheduler.waiters.wakeAll();
     };
     evictSome(true);
@@ -558,8 +567,9 @@ export class Engine {
   }
 
   /**
-   * Schedules another commit to serve the remaining woken lease calls. `sendNow` sends that commit before other calls
-   * can fill it. Only one such commit is pending at a time: each may schedule the next, so they could multiply (Q10).
+   * Schedules another commit, to serve the woken lease calls that `#beforeSend` had no room or time for. `sendNow`
+   * sends that commit before other calls can fill it. `#isServePending` allows only one such commit at a time.
+   * Otherwise their number could keep growing, because each of them may schedule the next (Q10).
    */
   #serveSoon(): void {
     if (this.#isServePending) return;
@@ -578,12 +588,12 @@ export class Engine {
       this.scheduler.waiters.wakeAll();
     }
     const { residents } = this.state;
-    // While commits fail, the eviction gives up after `KNOBS.stepRows` topics that it cannot evict. A full scan would
-    // be slow and free little, because many topics need a commit before their eviction.
+    // While commits fail, many topics cannot be evicted, because they need a commit first. Checking all topics would be
+    // slow and free little. So the eviction gives up once it has had to keep `KNOBS.stepRows` topics.
     const maxKept = this.commits.isFailing ? KNOBS.stepRows : Number.POSITIVE_INFINITY;
     residents.evict(this.commits.oldestInFlight, true, maxKept);
-    // Running calls pin their rows in the cache, which can keep memory over budget. In that case, requests a commit
-    // when the oldest pin ends, because eviction runs only after commits.
+    // Memory can still be over budget, because running calls pin their rows in the cache. Eviction runs only after
+    // commits, so the end of the oldest pin starts a commit to evict again.
     const pin = residents.isOverBudget ? residents.cache.oldestPin : undefined;
     if (pin !== undefined) pin.onEnd = () => void this.commits.join();
   }
@@ -605,7 +615,8 @@ export class Engine {
  * Whether an error tells the caller something about stored rows. Like an answer, such an error must wait for a commit.
  * There are two cases:
  * - `task-settled` may report a settlement that is not durable yet.
- * - On a remote store, another server may have taken over and changed any row. A successful commit rules that out.
+ * - On a remote store, the error may come from stale rows, because another server may have taken the topic over. A
+ *   successful commit proves that this server is still the owner.
  */
 function revealsState(error: unknown, isRemote: boolean): boolean {
   if (!(error instanceof QueueError)) return isRemote && error instanceof StoreDamagedError;

@@ -12,8 +12,8 @@ export interface ScannedLog extends KeyOf<'checkpoint'> {
   /** Whether the completion cursor should have moved on, because the task at the cursor is not open. */
   readonly isCursorStuck: boolean;
   /**
-   * An overdue delayed task that the delayed promoter would miss. The promoter starts reading at the checkpoint's
-   * `wakeAt`, and this task is due before that.
+   * The key of an overdue delayed task that is due before the checkpoint's `wakeAt`. The delayed promoter would miss
+   * this task, because it starts reading at `wakeAt`.
    */
   readonly hidden?: KeyOf<'delayed'>;
   readonly isUnindexed: boolean;
@@ -40,7 +40,7 @@ export const isBeforeWakeUp = ({ dueAt }: KeyOf<'delayed'>, { wakeAt }: Pick<Che
 export interface Symptom {
   readonly kind: keyof Repairs;
   readonly topic: string;
-  /** Identifies the symptom within its topic. It also appears in the log message. */
+  /** A text that identifies the symptom within its topic. The text also appears in the log message. */
   readonly what: string;
   /** The values that identify this occurrence. If a later check finds the same values, the symptom has persisted. */
   readonly evidence: readonly unknown[];

@@ -17,14 +17,14 @@ export function toQueueError(error: unknown): unknown {
 }
 
 /**
- * Wraps the error of a partly committed call as `outcome-unknown`. The original error, such as `store-unavailable`,
- * could wrongly tell clients that nothing was written, and they would repeat the call.
+ * Wraps the error of a partly committed call as `outcome-unknown`. Otherwise an error such as `store-unavailable` would
+ * wrongly tell the client that nothing was written, and the client would repeat the call.
  */
 export const partlyDone = (cause: unknown): QueueError => new QueueError('outcome-unknown', undefined, [], cause);
 
 /**
- * Stops a bulk call between two steps, if its signal has aborted. Otherwise a purge would go on after its caller has
- * got an error, and cancel the tasks that the caller enqueues next.
+ * Throws if `signal` has aborted. Bulk calls run this check between their steps. Without it, an aborted purge would
+ * keep running, and cancel the tasks that its caller enqueues next.
  * @throws QueueError `outcome-unknown`
  */
 export function stopIfAborted(signal: AbortSignal | undefined): void {

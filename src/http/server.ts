@@ -93,7 +93,7 @@ export interface HttpServer {
   readonly app: App;
   /** The usage of the server's budgets, and its refusals. */
   readonly budgets: Budgets;
-  /** Pass `isTenantActive` and `checkQueryTime` to the queue's `Environment`, where they are documented. */
+  /** This function and `checkQueryTime` are for the queue: pass both in its `Environment`, which documents them. */
   readonly isTenantActive: () => boolean;
   readonly checkQueryTime: () => void;
   /** Starts listening, and returns the server's URL. If `port` is 0, the system chooses a free port. */

@@ -11,7 +11,7 @@ import { httpsOptions, type ServerTls } from './auth/tls-handshakes.ts';
 import { problemHeaders, problemOf } from './errors/problem.ts';
 import { routableUrl } from './parsing/request-url.ts';
 
-/** No budget exists yet, so these two limits bound the listener (Q10). */
+/** The server's budgets do not exist yet, so the listener limits its connections in number and duration (Q10). */
 const MAX_CONNECTIONS = 1_000;
 const CONNECTION_MS = 2_000;
 const REASON = 'the server is starting, and has not opened its store yet';
@@ -46,7 +46,8 @@ export async function listenDuringStartup({ host, port, basePath, tls }: Startup
 function answerTo(path: string): [status: number, body: object, headers: object] {
   if (path === '/healthz') return [200, { status: 'ok' }, JSON_HEADERS];
   if (path === '/readyz') return [503, { ready: false, reasons: [REASON] }, JSON_HEADERS];
-  // A peer means to call the earlier server at this address. `not-found` tells the peer that that server is gone.
+  // A call from a peer is meant for the server that had this address before. `not-found` tells the peer that the old
+  // server is gone.
   const code = path.startsWith(`${PEER_PATH}/`) ? 'not-found' : 'store-unavailable';
   const problem = problemOf(new QueueError(code, `Nothing was done: ${REASON}`));
   return [problem.status, problem, problemHeaders(code)];

@@ -4,12 +4,18 @@ import { DELAYED_TIER, type KeyOf, type Rows, type Table } from './tables.ts';
 
 export type Scanned = Exclude<Table, 'task' | 'delayed' | 'content'>;
 
-/** The key of a log that has tasks. Only stores that implement `readSegment` set `segment`. */
+/**
+ * The key of a log that has tasks. `segment` is the number of a range of its ids, set only by stores with
+ * `readSegment`.
+ */
 export type LogOfTasks = KeyOf<'checkpoint'> & { readonly segment?: number };
 
 /** A store whose tables can be read whole. The audit needs this. */
 export interface AuditableStore extends Store {
-  /** The rows after a key in the store's order. Fewer than `limit` rows mean the end. */
+  /**
+   * Reads up to `limit` rows after the key `after`, in the store's order. Only the last page has fewer than `limit`
+   * rows.
+   */
   scan<T extends Scanned>(table: T, after: KeyOf<T> | null, limit: number): Promise<readonly Rows[T][]>;
   /** Yields each log that has tasks, once per `segment`. Reads the task rows, because checkpoints may be wrong. */
   logsOfTasks(): AsyncIterable<LogOfTasks>;

@@ -17,8 +17,8 @@ export interface CheckpointWalk {
    */
   page(slice: number, after: string | null, limit: number): Promise<CheckpointPage>;
   /**
-   * Returns the checkpoints whose index entries are missing. Only the owner of a log gets a reliable answer: other
-   * servers cannot tell a missing entry from an unwritten one.
+   * Returns the checkpoints whose index entries are missing. Only the owner of a log gets a reliable answer. To other
+   * servers, an entry also looks missing if the owner has yet to write it.
    */
   unindexed(logs: readonly KeyOf<'checkpoint'>[]): Promise<readonly CheckpointRow[]>;
   /** Writes the index entries of a log again, and deletes its surplus ones. Only the log's owner may call this. */

@@ -11,8 +11,8 @@ import { afterName, compareNames } from '../core/names.ts';
 import { type CheckpointRow, DELAYED_TIER, type PrefixCountRow } from './tables.ts';
 
 /**
- * The lane for active logs without waiting tasks. A lane is a section of the active index. A log with waiting tasks is
- * in one of the lanes 0 to 11, usually that of its tier (`laneOf`).
+ * The lane (section of the active index) for active logs in which no task waits. Lanes 0 to 11 are for logs with
+ * waiting tasks, and usually equal the log's tier (`laneOf`).
  */
 export const OTHER_LANE = DELAYED_TIER + 1;
 
@@ -23,8 +23,9 @@ export const lanesIn = (bits: number): readonly number[] =>
 export interface ActiveEntry {
   readonly topic: string;
   /**
-   * When the log entered its lane. 0 marks a placeholder: the page ended at a deletion marker of this topic. The topic
-   * may still have a live entry beyond the page limit, so the read reports it as active.
+   * When the log entered its lane. 0: this entry is a placeholder, because a full page ended at a deleted entry of this
+   * topic. A live entry of the topic may follow, but the next page starts after the topic. So this page reports the
+   * topic as active.
    */
   readonly listedAt: number;
 }
@@ -64,7 +65,10 @@ export const hasSameEntries = (a: Indexed, b: Indexed): boolean =>
 export const compareTimers = (a: TimerEntry, b: TimerEntry): number =>
   a.timerAt - b.timerAt || compareNames(a.topic, b.topic);
 
-/** The columns of a shard's root prefix that store where the next owner begins to read the timer index. */
+/**
+ * The position at which a shard's next owner begins to read the timer index. It is stored in the shard's `prefixCount`
+ * row for the prefix `*`.
+ */
 export type TimerPosition = Pick<PrefixCountRow, 'timersFrom' | 'timersFromTopic'>;
 
 export const toPosition = ({ timerAt, topic }: TimerEntry): TimerPosition => ({
@@ -72,7 +76,10 @@ export const toPosition = ({ timerAt, topic }: TimerEntry): TimerPosition => ({
   timersFromTopic: topic || null,
 });
 
-/** The first timer that a reader finds from a stored position. Its time is Infinity if the shard never had a timer. */
+/**
+ * Converts a stored position to the `TimerEntry` at which a read begins. `timerAt` is Infinity if the shard never had a
+ * timer.
+ */
 export const firstTimerOf = ({ timersFrom, timersFromTopic }: TimerPosition): TimerEntry => ({
   timerAt: timersFrom ?? Number.POSITIVE_INFINITY,
   topic: timersFromTopic ?? '',
@@ -94,7 +101,10 @@ export function timerPage(entries: readonly TimerEntry[], limit: number): TimerP
   return { entries, next: last === undefined ? null : { timerAt: last.timerAt, topic: afterName(last.topic) } };
 }
 
-/** Merges pages that begin at the same name. Stops at the lowest `next`, because later entries may be missing. */
+/**
+ * Merges pages that begin at the same name. The result ends where the first of them ends (the lowest `next`). Beyond
+ * that name, the entries of that page's source are still unread.
+ */
 export function mergeActivePages(pages: readonly ActivePage[]): ActivePage {
   const [next = null] = pages.flatMap((page) => page.next ?? []).sort(compareNames);
   const sorted = pages

@@ -44,7 +44,10 @@ export interface TrimmedRange {
   readonly to: number;
 }
 
-/** The new end of a trimmed range, and the cost of its deletion. A large task counts as several rows. */
+/**
+ * The result of `Store.fitTrim`. `to` is the new end of the range. `rows` is the cost of deleting the range, in which a
+ * large task counts as several rows.
+ */
 export interface FittedTrim {
   readonly to: number;
   readonly rows: number;
@@ -129,7 +132,8 @@ export interface Store extends Indexes {
   readonly readTaskHeads?: ((from: KeyOf<'task'>, limit: number) => Promise<readonly Rows['task'][]>) | undefined;
 
   /**
-   * Implements `delayedPage` for a driver whose reads must skip deleted rows. Skipped rows count towards `limit`.
+   * Reads a page of delayed tasks for `delayedPage`. Only a driver whose reads must skip deleted rows needs this
+   * method. Skipped rows count towards `limit`.
    * @param onlyHeads whether the rows may lack their long columns, as in `readTaskHeads`
    */
   readonly readDelayed?:
@@ -162,8 +166,8 @@ export interface Store extends Indexes {
 /** The write of one decision's large content. */
 export interface WriteAhead {
   /**
-   * Settles when the write ends. If the write fails, a remote store puts the content into the commit instead. It then
-   * rejects only if the content is too large for a commit.
+   * Settles when the write ends. On a remote store, a failed write usually still resolves, because the commit can carry
+   * the content instead. If the content is too large for a commit, the promise rejects.
    */
   readonly written: Promise<unknown>;
   /** Frees the content that no commit has used. Call it after `written` has settled. */
@@ -195,8 +199,8 @@ const PAGE_RETRY = { tries: 3, pauseMs: 500 };
 
 /**
  * Yields all pages of `readPage`.
- * @param runtime if given, a page after the first is read again if the store is unavailable. Otherwise a caller that
- *   begins anew after each error might never get through a long table
+ * @param runtime enables retries while the store is unavailable, for each page except the first. Without retries, each
+ *   error sends the caller back to the first page, so it might never finish a long table
  */
 export async function* pagesOf<T extends Paged>(
   store: Pick<Store, 'readPage' | 'shards'>,
@@ -298,7 +302,7 @@ export class TaskIdsTakenError extends StoreUnavailableError {
   readonly topics: ReadonlySet<string>;
 
   constructor(topics: ReadonlySet<string>, cause: unknown) {
-    // Names no topic, because the callers of all tenants in the commit get this message.
+    // The message names no topic. All callers in the failed commit get it, and they may belong to other tenants.
     super('a damaged topic has failed the commit; nothing was written', { cause });
     this.topics = topics;
   }

@@ -408,8 +408,8 @@ export const isContentRef = (content: Content | null): boolean =>
   typeof content === 'string' && content.startsWith('#');
 
 /**
- * Whether a row has lost a column without which it is no task. On Cassandra, a row whose first write was lost has only
- * the columns of later updates.
+ * Whether a task's row lacks an essential column. This happens on Cassandra if the row's first write is lost: the row
+ * then has only the columns of later updates.
  */
 export const isFragment = ({ enqueuedAt, uid, status }: Task): boolean =>
   enqueuedAt === null || uid === '' || !TASK_STATUSES.includes(status);

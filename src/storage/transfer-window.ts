@@ -10,8 +10,9 @@ import type { Runtime } from '../core/runtime.ts';
 const transfers = new AsyncLocalStorage<{ isRunning: boolean }>();
 
 /**
- * Whether the calling code holds a part of a transfer window. A driver must not queue its reads behind the other reads
- * of its tenant, because all tenants wait for the window (priority inheritance).
+ * Whether the calling code runs inside `TransferWindow.run`. If so, a driver must let this code's reads overtake the
+ * tenant's other reads (priority inheritance). Otherwise the code would occupy the window while it waits, and delay all
+ * tenants.
  */
 export const holdsTransferWindow = (): boolean => transfers.getStore()?.isRunning ?? false;
 
@@ -24,7 +25,8 @@ export class TransferWindow {
 
   /** Runs `transfer` when the window has room. */
   run<T>(topic: string, bytes: number, transfer: () => Promise<T>): Promise<T> {
-    // A timer that the transfer starts inherits this object, and may outlive the transfer.
+    // `isRunning` is cleared when the transfer ends. A timer that the transfer starts inherits `context`, and may fire
+    // later. That timer must not count as holding the window.
     const context = { isRunning: true };
     const run = () => transfers.run(context, transfer).finally(() => (context.isRunning = false));
     return this.#bytes.run(topic, bytes, run);

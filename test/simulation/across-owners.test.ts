@@ -62,7 +62,7 @@ test.each([
 );
 
 describe.each([1, 2])('while server %d fails over', (victim) => {
-  /** Runs `check` right after the kill. Each server had a topic with ten dead letters. */
+  /** Gives each server a topic with ten dead letters, kills the server `victim`, and runs `check` right away. */
   const afterKill = (
     check: (queue: Queue, topics: readonly string[], sleep: (ms: number) => Promise<void>) => Promise<void>,
   ) =>

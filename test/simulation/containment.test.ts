@@ -24,7 +24,7 @@ const topicIn = (shard: number, prefix: string): string =>
 const topicPerShard = (prefix: string) => ALL_SHARDS.map((shard) => topicIn(shard, prefix));
 const TOPIC = topicIn(SHARD, 'affected/');
 
-/** The shards in which a task cannot be enqueued, or not be leased by its prefix, through a server. */
+/** Returns the shards that fail through this server: an enqueue fails, or a lease by prefix does not get the task. */
 async function failingShards({ queue }: Running): Promise<readonly number[]> {
   const works = ALL_SHARDS.map(async (shard) => {
     await queue.enqueue(topicIn(shard, `probe/${shard}/`), { payload: 1 });
@@ -61,7 +61,8 @@ describe.each(Object.keys(EVENTS))('a server %s', (event) => {
         .map((row) => tokenOfRow(table, row));
       expect(lost).not.toEqual([]);
       await queue.enqueue(TOPIC, { payload: 3, delayMs: 10_000 });
-      // Unwritten rows of healthy partitions share requests with those of the affected one.
+      // Enqueues into every shard, so that write-behind puts rows of healthy partitions and of the affected partition
+      // into the same requests.
       await fill(queue, topicPerShard('new'));
       data.hasQuorum = (token) => !lost.includes(token);
       EVENTS[event]!(servers);
@@ -138,7 +139,8 @@ test.each([0, 600, 1_200, 1_800])(
 
 test('a dead server stays dead, although its journal was unreadable for a moment', () =>
   inCluster({ ...CLUSTER, shards: 2, servers: 3, restartMs: DAY_MS }, async ({ loop, data, running }) => {
-    // Kills a server without shards, because its journal stays open. A closed journal would prove the death by itself.
+    // Kills the server that has no shards. No failover closes its journal, so the others can tell its death only from
+    // its missing heartbeats.
     const idle = running.find(({ queue }) => queue.status().shards.owned === 0)!;
     const { queue } = running.find((other) => other !== idle)!;
     const { name } = (await queue.servers()).find(({ shards }) => shards.length === 0)!;
@@ -422,7 +424,7 @@ test('concurrent calls share no commit whose unwritable content exceeds a record
 test('a replay after weeks restores no row that another owner has deleted in between', () =>
   inCluster({ ...CLUSTER, servers: 1, ...ROOMY }, async ({ loop, servers, data }) => {
     const [{ queue, process }, stalled] = [servers.running[0]!, topicIn(0, 't')];
-    // The stalled partition keeps all later records of the journal needed.
+    // Blocks the write-behind of one partition. The journal then keeps all later records, and a replay will read them.
     await fill(queue, [stalled]);
     data.hasQuorum = (token) => token !== tokenOfRow(wideTableOf('task'), { topic: stalled, segment: 0 });
     const { id } = await queue.enqueue(TOPIC, { payload: 1, delayMs: 60_000 });

@@ -1,4 +1,4 @@
-/** The owner corrects what leads to tasks on Cassandra, after the tables have lost a write. */
+/** On Cassandra, the owner corrects the indexes through which it finds tasks, after the tables have lost a write. */
 import { describe, expect, test, vi } from 'vitest';
 import type { Mutation } from '../../src/storage/cassandra/wide-column.ts';
 import { ACTIVE, wideTableOf } from '../../src/storage/cassandra/wide-tables.ts';
@@ -70,7 +70,10 @@ test('the scanner finds a hidden delayed task behind the markers of many deleted
 });
 
 describe('the row of a cancelled delayed task comes back', () => {
-  /** Cancels a task that is due before another one, restores its row after `afterMs`, and lets both fall due. */
+  /**
+   * Enqueues two delayed tasks, and cancels the earlier one. Restores the cancelled task's row after `afterMs`, and
+   * waits until both tasks are due.
+   */
   const withRevivedRow = (afterMs: number, check: Story) =>
     inCluster(SCANNED, async (cluster) => {
       const { queue, loop, data, cassandra } = cluster;

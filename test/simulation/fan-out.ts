@@ -17,8 +17,8 @@ export interface FanOut {
   /** The mean number of calls for a task, if workers wait at only two servers. Most tasks then cross servers. */
   readonly atTwo: number;
   /**
-   * How long a new task takes to reach the only waiting worker. Workers at all other servers have just stopped waiting.
-   * Those servers still have long polls open at the owner, but no worker to give the task to.
+   * How long a new task takes to reach the only waiting worker. The workers at all other servers have just stopped
+   * waiting. So those servers still poll the topic's owner, although they have no worker for the task.
    */
   readonly pastBusyMs: number;
   /** The mean number of calls for a lease by priority and its ack, while each server has a backlog. */

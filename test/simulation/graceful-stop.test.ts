@@ -70,7 +70,7 @@ test('a server that stops releases the tasks of an answer that comes too late fo
     await stopping;
     await loop.sleep(10_000);
     expect(atOwner.mock.calls.slice(0, 2).map(([method]) => method)).toEqual(['settle', 'settle']);
-    // The delivered tasks have lapsed.
+    // Only the released tasks are ready. The delivered tasks are dead letters, because their only lease has run out.
     expect((await owner.queue.topic('t/*')).counts).toMatchObject({ ready: topics.length - delivered.length });
   }));
 

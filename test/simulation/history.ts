@@ -23,15 +23,15 @@ import type {
 import type { TopicSettings } from '../../src/core/settings.ts';
 
 /**
- * A point in time. `at` is simulation time. `clock` is wall-clock time: the called server's on SQLite, and the true
- * time on Cassandra.
+ * A point in time. `at` is simulation time, and `clock` is wall-clock time. On SQLite, `clock` is read from the called
+ * server. On Cassandra, it is the true time.
  */
 export interface Moment {
   readonly at: number;
   readonly clock: number;
 }
 
-/** A task as the producer sent it. The field `t` of its payload holds the token, which identifies it in deliveries. */
+/** A task as the producer sent it. `token` identifies the task in deliveries: the payload has it in the field `t`. */
 export interface SentTask {
   readonly token: number;
   readonly input: TaskInput;
@@ -84,7 +84,7 @@ export type Answer<V> =
   | { readonly kind: 'lost' };
 
 export interface Call<K extends CallKind = CallKind> {
-  /** The sequence number of the call, by its start. */
+  /** The sequence number of the call. Calls are numbered in the order in which they begin. */
   readonly n: number;
   readonly kind: K;
   readonly actor: string;
@@ -105,7 +105,10 @@ export interface UnseenLease {
   readonly to: number;
 }
 
-/** Between the simulation times `from` and `to`, a clock was up to `ms` behind an earlier reading of any clock. */
+/**
+ * A period in which a clock was behind. Between the simulation times `from` and `to`, it read up to `ms` less than some
+ * clock had already read.
+ */
 export interface ClockLag {
   readonly from: number;
   readonly to: number;
@@ -138,7 +141,7 @@ export interface History {
   readonly clockLags?: readonly ClockLag[];
   /** The maximum difference between `Moment.clock` and the clock of the topic's owner at the same time. */
   readonly momentErrorMs: number;
-  /** The simulation time at which the final drain began. Later faults are only scripted crashes and freezes. */
+  /** The simulation time at which the final drain began. After it, the only faults are scripted crashes and freezes. */
   readonly quietFrom: number;
   /** The initial settings of each topic. Later changes appear as `configure` calls. */
   readonly settings: ReadonlyMap<string, TopicSettings>;

@@ -13,7 +13,7 @@ import { inCluster } from './story.ts';
 const TOPICS = times(30, (index) => `large/${index}`);
 const payload = 'x'.repeat(300_000);
 const CLUSTER = { servers: 1, shards: 2, topicBytes: 2 ** 30, budgets: { cacheBytes: 0, spareTopics: 1_000 } };
-/** The last transfer that starts may exceed the window. */
+/** How many payloads can be in transfer at once. Rounds up, because the last one may overshoot `transferBytes`. */
 const FITTING = Math.ceil(KNOBS.transferBytes / payload.length);
 
 /** Records the highest number of concurrent calls of a method. */

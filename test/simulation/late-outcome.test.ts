@@ -9,7 +9,7 @@ test('a worker gets the tasks of a prefix whose pause is refused late', () =>
   inCluster(CLUSTER, async ({ queue, loop, cassandra: { outages, beforeRequest } }) => {
     await queue.enqueue('p/t', { payload: 1 });
     await queue.configure('p/*', { maxAttempts: 3 });
-    // A heartbeat hangs, and the pause waits behind it. Then the database refuses the pause.
+    // The commit of a heartbeat hangs, and the commit of `pause` waits behind it. Later, the database refuses `pause`.
     outages.set(null, 'silent');
     await loop.sleep(3_000);
     await expect(queue.pause('p/*')).rejects.toMatchObject({ code: 'outcome-unknown' });
@@ -28,7 +28,8 @@ test('a schedule fires if it is set during its deletion, and that commit succeed
   inCluster(CLUSTER, async ({ queue, loop, cassandra: { outages, beforeRequest, faults } }) => {
     await queue.setSchedule('s', { topic: 't', pattern: '0 0 1 1 *', payload: 1 });
     faults.delay = () => 5;
-    // The deletion gets a record of its own, between the read of `setSchedule` and its change.
+    // Gives each commit a journal record of its own. So the listener below can get a deletion committed after
+    // `setSchedule` has read the schedule, but before it has changed the schedule.
     setKnobs({ recordBytes: 1 });
     let commits = 0;
     beforeRequest.add((_sender, proposal) => {

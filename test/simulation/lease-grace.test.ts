@@ -8,7 +8,7 @@ import { ABANDONED_MS, LEASE_GRACE_MS } from './world/deployment.ts';
 
 const SHARDS = 4;
 const TOPICS = Array.from({ length: 20 }, (_, index) => `t${index}`);
-/** Its shard is the last that a server gives away. */
+/** A topic in shard 0, which is the last shard that a server gives away. */
 const TOPIC = TOPICS.find((name) => shardOf(name, SHARDS) === 0)!;
 
 /** Leases a task for five seconds on a single server, and checks the count of leases after the story. */

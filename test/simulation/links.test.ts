@@ -1,4 +1,4 @@
-/** Which servers own the shards while links are slow or cut, and what becomes of the calls on these links. */
+/** Tests slow and cut links between servers: which servers then own the shards, and how calls on those links end. */
 import { expect, test, vi } from 'vitest';
 import { wideTableOf } from '../../src/storage/cassandra/wide-tables.ts';
 import { inCluster } from './story.ts';

@@ -1,4 +1,7 @@
-/** Q10: finished work leaves nothing behind, anywhere in a server. The seeds check only topics, rows and timers. */
+/**
+ * Q10: finished work leaves nothing behind in any field of a server. The random simulations check only topics, rows and
+ * timers.
+ */
 
 import { LRUCache } from 'lru-cache';
 import { expect, test } from 'vitest';
@@ -17,11 +20,19 @@ import { type ServerQueue, Servers } from './world/servers.ts';
 
 /** The number of tenants, or of peers, that come and go in one round. */
 const VISITORS = 12;
-/** A leak grows in each round. A bounded count can rise three times in a row by chance. */
+/**
+ * The number of rounds. A field leaks if its count rises from each round to the next. With fewer rounds, that could
+ * happen by chance: even a bounded count can rise three times in a row.
+ */
 const ROUNDS = 6;
-/** Has only two shards. Cached feeds keep state per shard. With more, its fluctuation would look like a leak. */
+/**
+ * Uses only two shards. Cached feeds keep state for each shard, and with many shards, the ups and downs of that state
+ * would look like a leak.
+ */
 const CLUSTER = { shards: 2, topicBytes: 0, timeScale: 30, budgets: { cacheBytes: 0, spareTopics: 0 } };
-/** These grow up to fixed limits that this test does not reach. */
+/**
+ * Classes that the leak check skips. They grow until they reach a fixed limit, which this test is too short to reach.
+ */
 const BOUNDED = [LRUCache, Activity, HistoryRecorder];
 const SIMULATOR = [EventLoop, KeyspaceDeployment, Network, ServerProcess, Servers, SimulatedConnection];
 
@@ -49,7 +60,7 @@ async function visit(queue: ServerQueue, tenant: number): Promise<void> {
   await queue.deleteSchedule(name);
 }
 
-/** Counts the values in each field of these servers. */
+/** Counts the values that each field of these servers holds, by names such as `RowBuffer.#partitions`. */
 const countFields = (queues: readonly ServerQueue[]) =>
   countReachable(queues, (object) => [...BOUNDED, ...SIMULATOR].some((kind) => object instanceof kind));
 

@@ -1,4 +1,7 @@
-/** A shard's readers skip the lanes that it has never used. A topic may move to such a lane during a slow read. */
+/**
+ * Reads of the active index skip the lanes that a shard has never used. These tests move a topic to such a lane during
+ * a slow read.
+ */
 import { afterEach, expect, test, vi } from 'vitest';
 import { ACTIVE } from '../../src/storage/cassandra/wide-tables.ts';
 import { inCluster, ROOMY } from './story.ts';

@@ -19,12 +19,13 @@ import { type Deployment, LEASE_GRACE_MS } from './world/deployment.ts';
 import { type Faults, NO_FAULTS } from './world/faults.ts';
 
 /**
- * The drain ends after this long without a task. It exceeds each remaining delay, lease, back-off and `LEASE_GRACE_MS`.
+ * The final drain ends when its workers have got no task for this long. The value exceeds the longest time that a task
+ * can stay unavailable: a delay, a lease, a back-off or `LEASE_GRACE_MS`.
  */
 const DRAIN_IDLE_MS = 15_000;
-/** The drain's shorter idle time-out. It applies once the tables show that all tasks are settled. */
+/** Replaces `DRAIN_IDLE_MS` once the tables show that all tasks are settled. */
 const DRAIN_SETTLED_MS = 1_000;
-/** Each lease call of the drain ends within this time. A slower call points to a livelock, even if it ends later. */
+/** The time limit for each lease call of the drain. A slower call points to a livelock, even if it ends eventually. */
 const DRAIN_LEASE_MS = 10_000;
 /** Once all servers are ready, a schedule catches up within this time. It allows for a 6 s time-out and two back-offs. */
 const CAUGHT_UP_MS = 15_000;
@@ -32,7 +33,7 @@ const CAUGHT_UP_MS = 15_000;
 const CAUGHT_UP_AFTER_CUT_MS = 35_000;
 /** The maximum latency of a message when no faults occur. */
 const MAX_LATENCY_MS = 50;
-/** The mean extra run time if a `Squatter` holds a task. It lets the leases of other workers expire meanwhile. */
+/** The mean extra run time if a `Squatter` holds a task. The leases of other workers can expire in that time. */
 const SQUATTED_MS = 3_000;
 /** A pause that is long enough for a failover. */
 const LONG_PAUSE_MS = 12_000;
@@ -55,7 +56,7 @@ export class Phases {
   /** The sequence numbers of the calls that configured the topics initially. */
   setup: readonly number[] = [];
   quietFrom = Number.POSITIVE_INFINITY;
-  /** The largest difference between server clocks. It is recorded right after the final reads, to omit later drift. */
+  /** The largest difference between server clocks up to the final reads. Drift after those reads does not count. */
   clockErrorMs = 0;
 
   constructor(world: World, random: Random, faults: Faults, deployment: Deployment) {
@@ -70,13 +71,15 @@ export class Phases {
     const inspector = new Inspector('inspector', this.#random.fork(), this.#world);
     const administrator = new Administrator('administrator', this.#random.fork(), this.#world);
     await servers.start(scenario.servers);
-    // Waits, because no lease expires in a new owner's first `LEASE_GRACE_MS`. Calm runs expect punctual expiry.
+    // Waits until the lease grace is over. A new owner lets no lease expire for `LEASE_GRACE_MS`, but the checks of a
+    // calm run expect leases to expire on time.
     if (scenario.store === 'cassandra' && scenario.profile === 'calm') await loop.sleep(LEASE_GRACE_MS);
     await inspector.configureTopics();
     const keeper = scenario.schedule === null ? null : new ScheduleKeeper(scenario.schedule, this.#world);
     await keeper?.create();
     this.setup = servers.calls.map(({ n }) => n);
-    // Comes after the setup, so that the rules on prompt delivery skip these topics.
+    // Configures the prefixes only after `this.setup` is recorded. Their limits hold tasks back, so the rules on prompt
+    // delivery must skip their topics. Those rules skip each topic that is configured after the setup.
     for (const { name, patch } of scenario.prefixes) await inspector.configureWithRetry(name, patch);
 
     this.#faults.rates = scenario.rates;
@@ -105,12 +108,13 @@ export class Phases {
       return;
     }
     while (this.#faults.late > 0) await loop.sleep(100);
-    // Waits until all slow, failing or crashing store calls have ended. Otherwise a new call could share a failing read
-    // that is still in flight, or its server could die.
+    // Waits until all store calls with an injected fault have ended. Otherwise a later check could still hit such a
+    // fault: it could share a read that is about to fail, or call a server that is about to crash.
     await loop.sleep(this.#faults.inFlightUntil - loop.now);
     await servers.untilHealthy();
     stopCalling();
-    // Waits until the servers are idle, so that no abandoned call can pause a topic after `prepareDrain` resumes it.
+    // Waits until the servers are idle. Otherwise a call whose client has disconnected could still pause a topic after
+    // `prepareDrain` has resumed it.
     for (let idleSince = loop.now; loop.now - idleSince < MAX_LATENCY_MS;) {
       await loop.sleep(MAX_LATENCY_MS / 5);
       if (!servers.idle) idleSince = loop.now;
@@ -240,7 +244,7 @@ export class Phases {
 
   /**
    * Checks that no wake-up is lost: up to four workers wait, one task is enqueued for each, and each must get a task.
-   * Sometimes shards move during the wait, because a server without waiting workers is replaced.
+   * Some runs also replace a server at which no worker waits, so that shards move during the wait.
    */
   async #checkWakeUps(): Promise<void> {
     const { servers, loop, scenario } = this.#world;
@@ -290,7 +294,8 @@ export class Phases {
   async #checkSchedules(keeper: ScheduleKeeper): Promise<void> {
     const { loop, scenario, servers } = this.#world;
     const ms = scenario.keyspaceFaults.includes('link') ? CAUGHT_UP_AFTER_CUT_MS : CAUGHT_UP_MS;
-    // Uses the deployment's clock. A single server cannot know the true time, and jumps can put it far from that.
+    // Reads the time from the deployment. On SQLite that is the server's own clock, which fires the schedule, and which
+    // can be far from the true time after a jump.
     const due = this.#deployment.clockOf(servers.running[0]!.process);
     if (!(await loop.within(this.#withClockError(ms), keeper.untilCaughtUp(due))))
       this.violations.push('liveness: the schedule has not caught up');
@@ -300,8 +305,8 @@ export class Phases {
   }
 
   /**
-   * Prolongs a wait for timers, because they fire late after a clock has jumped back. On SQLite, twice the wait is
-   * enough: after such a jump, the server's clock runs at half speed.
+   * Returns the time-out `ms` plus an allowance for clock faults, because timers fire late after a clock has jumped
+   * back. On SQLite, it doubles `ms`: after such a jump, the server's clock runs at half speed.
    */
   #withClockError(ms: number): number {
     const { clockErrorMs } = this.#deployment;

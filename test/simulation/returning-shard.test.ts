@@ -78,7 +78,7 @@ test('a purge of a prefix', () => {
 
 test('Q1: the late first try of a purge, whose caller has retried it at the next owner and stopped', () =>
   inCluster({ ...CLUSTER, servers: 3, shards: 3 }, async ({ loop, servers, network }) => {
-    // The highest shard is the first to return.
+    // Uses topics of the highest shard. Servers give that shard away first, so it returns to `owner` after the cut.
     const topics = TOPICS.filter((topic) => shardOf(topic, 3) === 2);
     await fill(servers.running[0]!.queue, topics);
     const owner = servers.running.find(({ queue }) => queue.status().ready > 0)!;

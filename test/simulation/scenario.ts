@@ -95,7 +95,7 @@ export interface Scenario {
   readonly timeScale: number;
   /** The probability that a client disconnects before its answer arrives. */
   readonly disconnects: number;
-  /** The probability that a call of `yieldToEventLoop` yields. A real server yields only when it is busy. */
+  /** The probability that `yieldToEventLoop` makes its caller wait. On a real server, it does so only under load. */
   readonly yields: number;
   readonly restartMs: number;
   /** The mean interval between pauses of a server. 0 means never. */
@@ -141,7 +141,7 @@ export const topicsOf = ({ topics, schedule }: Scenario): readonly string[] => [
 
 /** The profiles that run only on Cassandra. */
 export const SHARED_PROFILES: readonly Profile[] = ['restarts', 'moves', 'links', 'zombies', 'days'];
-/** On Cassandra, these profiles freeze all servers for minutes or days. The profile `all` omits such freezes. */
+/** On Cassandra, these profiles freeze all servers for minutes or days. The profile `all` has no such freezes. */
 const LONG_PROFILES: readonly Profile[] = ['hours', 'days'];
 
 const KEYSPACE_FAULTS: Readonly<Partial<Record<Profile, readonly KeyspaceFault[]>>> = {
@@ -183,7 +183,7 @@ export const prefixOf = (topic: string): string => topic.replace(/[^/]+$/, '*');
 
 const ALL_PRIORITIES = [0, 1, 2, 3, 4, 5, 6, 7, 8, 9];
 
-/** Multipliers for the number of tasks in a call. Most exceed 1, so that batches cross segment boundaries. */
+/** Multipliers for the number of tasks in a call. Most exceed 1, so that a batch spans several segments of a log. */
 const BATCH_FACTORS = [1, 6, 6, 6, 12, 12, 12, 24];
 const SEGMENT_SIZES = [4, 6, 8, 12, 16, 24, 32, 48];
 /** Most scenarios use few priorities, which makes their logs longer. */
@@ -211,10 +211,11 @@ export function drawScenario(
   const rate = (on: boolean, mean: number): number => (on ? random.between(mean / 3, mean * 2) : 0);
   const delayMs = random.pick([0.3, 1, 3]);
   const isFlaky = has('unavailable') && random.chance(isShared ? 0.5 : 1);
-  // On SQLite, runs with clock faults also get crashes, because a server's time can go back only at a restart.
+  // On SQLite, runs with clock faults also get crashes. A running server never lets its time go back, so only a restart
+  // exposes it to a clock that was set back.
   const hasCrashes = has('crashes') || hours || (has('clocks') && !isShared);
-  // Half of the `hours` runs on Cassandra get unknown outcomes too, because only in long runs does a retention end
-  // during the faults.
+  // Half of the `hours` runs on Cassandra also get writes with unknown outcomes. Only such long runs can test an
+  // unknown outcome together with the end of a task's retention.
   const hasUnknown = has('unknown') || (hours && isShared && random.chance(0.5));
   const rates: FaultRates = {
     ...NO_FAULTS,
@@ -274,7 +275,8 @@ export function drawScenario(
     aheadMs: isShared ? random.pick([0, 3_600_000]) : has('clocks') ? random.pick([300, 1500, 5000]) : 0,
     limits,
     saturated: random.chance(0.25),
-    // `days` gets no schedule. A schedule catches up on at most a day, and `firedOnce` would report the gap.
+    // The profile `days` gets no schedule. Its freezes can exceed a day, but a schedule makes up for at most one day of
+    // missed firings. `firedOnce` would report the older firings as lost.
     schedule:
       (random.chance(0.5) && profile !== 'days') || profile === 'schedules' ? drawSchedule(random, hours) : null,
     batchFactor: random.pick(BATCH_FACTORS),
@@ -320,7 +322,10 @@ function drawSettings(random: Random, limits: boolean): SettingsPatch {
   };
 }
 
-/** Makes some topics ordered. Pass a separate `random`, so that the seed's other random values stay the same. */
+/**
+ * Makes some topics ordered. Pass a separate `random`, not that of `drawScenario`, so that these draws do not shift the
+ * seed's other random values.
+ */
 export function withOrder(scenario: Scenario, random: Random): Scenario {
   const topics = scenario.topics.map(({ name, patch }) => {
     if (!random.chance(0.2)) return { name, patch };
@@ -338,12 +343,15 @@ export function withQuotas(scenario: Scenario, random: Random): Scenario {
   return { ...scenario, topics };
 }
 
-/** In half of the runs with limits, moves them from topics to prefixes. Pass a separate `random`, as for `withOrder`. */
+/**
+ * Moves the limits from topics to their prefixes, in half of the runs that have limits. Pass a separate `random`, as
+ * for `withOrder`.
+ */
 export function withPrefixLimits(scenario: Scenario, random: Random): Scenario {
   if (!scenario.limits || random.chance(0.5)) return scenario;
   const prefixes = new Map<string, SettingsPatch>();
   const topics = scenario.topics.map(({ name, patch }) => {
-    // Leaves `*` without limits, because they would also hold back the topics of other actors.
+    // Sets no limits on the prefix `*`. Such limits would also hold back the private topics of actors like `Tenant`.
     if (prefixOf(name) === '*') return { name, patch };
     prefixes.set(prefixOf(name), drawLimits(random));
     const { maxInFlight: _inFlight, minIntervalMs: _interval, cooldownMs: _cooldown, rate: _rate, ...others } = patch;

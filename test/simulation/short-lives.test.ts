@@ -34,7 +34,8 @@ test('a short program closes the journal of a server that has died without shard
     const { loop, servers, data } = cluster;
     await servers.start(1);
     const idle = servers.running.find(({ queue }) => queue.status().shards.owned === 0)!;
-    // After a power cut, its address refuses no connection. So a new server needs seconds to presume it dead.
+    // Ends the server by a power cut, so that connections to it hang instead of being refused. The next server then
+    // needs seconds to presume it dead.
     idle.process.pause();
     const stopping = servers.stop(idle, { isReplaced: false });
     idle.process.exit('power cut');
@@ -69,7 +70,7 @@ test('programs that stop right after they have caught up get their tasks, and ke
       await servers.stop(servers.running[0]!, { isReplaced: false });
       await loop.sleep(7 * DAY_MS);
       servers.add();
-      // Does what `openQueue` does.
+      // Imitates `openQueue`: waits until the server has caught up, and then stores the positions of its timer readers.
       const queue = () => servers.running[0]?.queue as ClusterQueue | undefined;
       while (queue()?.isCatchingUp !== false) await loop.sleep(1);
       void queue()!.storeTimerPositions();

@@ -8,7 +8,7 @@ const RUNS = STORES.flatMap(
       store,
       profile,
     })),
-  // With one seed, all runs would draw the same topics, knobs and actors.
+  // Gives each run its own seed. With a shared seed, all runs would draw the same topics, knobs and actors.
 ).map((run, index) => ({ ...run, seed: index + 1 }));
 
 // The suite `simulator` runs many more seeds, from a bundle that is several times faster.

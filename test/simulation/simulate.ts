@@ -48,7 +48,10 @@ export interface Report {
   readonly fingerprint: string;
 }
 
-/** Ends a run that loops. A correct run with five servers and many failovers can take 1.2 million steps. */
+/**
+ * The step limit, which ends an endless run. A correct run with five servers and many failovers can take 1.2 million
+ * steps.
+ */
 const MAX_STEPS = 2_000_000;
 /** The mean interval between two checks of the store. */
 const CHECK_EVERY_MS = 1_000;
@@ -143,7 +146,8 @@ function watchStore(world: World, deployment: Deployment, random: Random, over: 
   const { loop, scenario, servers } = world;
   const found: string[] = [];
   const check = async (): Promise<void> => {
-    // After faults have stopped, `Phases` runs `deployment.check` once more, but not `exceededQuotas`.
+    // The periodic checks end with the faults. `Phases` later runs `deployment.check` once more, without the quota
+    // check.
     if (over() || world.quiet || found.length > 0) return;
     const at = loop.now.toFixed(0);
     const findings = [...exceededQuotas(deployment.tables, scenario), ...(await deployment.check())];

@@ -17,7 +17,10 @@ import { inCluster, ROOMY } from './story.ts';
 import type { EventLoop } from './world/event-loop.ts';
 import { setKnobs } from './world/knobs.ts';
 
-/** Runs a story on a server without room for topics. The topic `slow` has 100 open tasks, and each takes a read. */
+/**
+ * Runs a test on a server whose cache has no room for topics. The topic `slow` has 100 open tasks, and loading it takes
+ * one read for each.
+ */
 function withSlowTopic<T>(
   story: (queue: Queue, loop: EventLoop) => Promise<T>,
   knobs: Partial<Knobs> = {},
@@ -43,7 +46,7 @@ test('a topic with a slow load gets its turn beside other parked topics', async 
 test('the timer reader passes the timer of a topic with a slow load', async () => {
   const { timerLagMs } = await withSlowTopic(async (queue, loop) => {
     await fill(queue, ['slow'], 1, { delayMs: 10_000 });
-    // Eviction follows commits.
+    // Keeps enqueuing into another topic, because the server evicts topics only after a commit.
     for (const end = loop.now + MINUTE; loop.now < end; await loop.sleep(100)) await fill(queue, ['other']);
     return queue.status();
   });

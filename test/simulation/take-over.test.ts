@@ -1,4 +1,4 @@
-/** A take-over of shards: its fence, its bounded first reads of the indexes, and the calls that wait for it. */
+/** Tests the take-over of shards: the old owner is fenced, the first index reads are bounded, and calls wait. */
 import { expect, test, vi } from 'vitest';
 import { ShardTable } from '../../src/storage/cassandra/shard-table.ts';
 import { CassandraStore } from '../../src/storage/cassandra/store.ts';
@@ -71,7 +71,7 @@ test('a fence that never gets an answer does not hold up the next failover', () 
       servers.running[0]!.process.exit('kill');
       await loop.sleep(20_000);
     }
-    // Only the four shards of the first server lack an owner.
+    // Only the four shards of the server that was killed first still lack an owner.
     expect(servers.running.reduce((sum, { queue }) => sum + queue.status().shards.owned, 0)).toBe(8);
   }));
 

@@ -1,6 +1,6 @@
 /**
- * A server stores its address when it joins, and clears it when it withdraws. Either write can be applied, and still
- * time out.
+ * A server stores its address when it joins. It clears the address when it withdraws, that is, gives its shards away
+ * because peers cannot reach it. In these tests, the database applies such a write, but reports a time-out.
  */
 import { expect, test, vi } from 'vitest';
 import { SERVER } from '../../src/storage/cassandra/wide-tables.ts';
@@ -10,7 +10,10 @@ import { SimulatedConnection } from './world/keyspace/connection.ts';
 import { type LinkFault, Network } from './world/keyspace/network.ts';
 import type { Servers } from './world/servers.ts';
 
-/** Runs a story on two servers. `setLinks` acts on the links of the newest one. @returns the shards of each server */
+/**
+ * Runs `story` on two servers. Its `setLinks` breaks or restores the links of the newest server.
+ * @returns the number of shards that each server owns afterwards
+ */
 function sharesAfter(story: (servers: Servers, setLinks: (fault: LinkFault | null) => void) => Promise<void>) {
   const listen = vi.spyOn(Network.prototype, 'listen');
   return inCluster({ servers: 2, shards: 8, timeScale: 1_000 }, async ({ loop, servers, network }) => {

@@ -14,8 +14,9 @@ const withApiErrors = <T>(call: () => Promise<T>): Promise<T> =>
   call().catch((error: unknown) => Promise.reject(toQueueError(error)));
 
 /**
- * Stands in for a key whose row is damaged, so that all other keys still work. No secret matches its hash, so it admits
- * no caller. It does not count as revoked, because a server without any valid key may admit all callers.
+ * Stands in for an API key whose row is damaged, so that all other keys still work. It admits no caller, because no
+ * secret matches its hash. It is not marked as revoked: if it were the only key, the server would have no valid key
+ * left, and might admit all callers.
  */
 const DAMAGED_KEY: Omit<KeyRow, 'id'> = {
   ...{ name: 'damaged', description: 'The stored key is unreadable. Revoke it, and create a new one.' },
@@ -48,9 +49,10 @@ export function apiKeys(engine: Engine): KeyStore {
     readKeys: () =>
       withApiErrors(async (): Promise<StoredKeys> => {
         const version = await readVersion();
-        // If the keys have changed since `version`, a page may hold uncommitted changes, so `confirm` waits for their
-        // commit. Otherwise a keyring could cache changes that are then rolled back. It would never notice, because the
-        // rollback also restores the version.
+        // `confirm` runs after each page. If the keys have changed since `version` was read, the page may hold
+        // uncommitted changes, so `confirm` waits for their commit. Without this, a keyring could cache changes that
+        // are then rolled back. The keyring would never reload, because the rollback restores the version that the
+        // keyring has.
         const confirm = () => engine.execute(latestVersion, (latest) => latest !== version);
         return { version, keys: await keysIn(store, confirm) };
       }),

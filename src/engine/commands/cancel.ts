@@ -23,7 +23,7 @@ export function cancel(engine: Engine, name: string, id: string, options: FullAr
   return describeTask(engine, name, locate, (task, topic, now) => cancelTask(state, topic, task, reason, now));
 }
 
-/** Cancels several tasks. Unlike `cancel`, it parses no content, because its answer shows none (Q10). */
+/** Cancels several tasks. Unlike `cancel`, it does not return the tasks, so it need not parse their content (Q10). */
 export async function cancelTasks(
   engine: Engine,
   name: string,

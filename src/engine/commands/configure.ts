@@ -35,7 +35,7 @@ export async function configure(engine: Engine, name: string, patch: SettingsPat
     const revision = movesEntries ? nextChange(engine) : state.prefixes.revisionOf(name);
     changePrefix(engine, name, { settings: JSON.stringify(own), revision }, patch.paused === true);
   });
-  // Recomputes the topics' timers even if the call fails, because its commit may still succeed.
+  // Recomputes the timers of the prefix's topics even if `changing` rejects, because the commit may still succeed.
   await engine.topicScan.whileRescheduling(name, () => changing.finally(() => reschedulePrefix(engine, name)));
   return prefix(engine, name).catch((error: unknown) => failAfterChange(toQueueError(error)));
 }
@@ -49,8 +49,8 @@ function patched(own: Own, all: TopicSettings, inherited: TopicSettings, patch: 
   const next = merged(own, checkSettings(all, inherited, patch));
   if (patch.ifOwn === undefined) return next;
   const changed = differences(own, merged(own, checkChanges(patch.ifOwn, '/ifOwn')));
-  // Refuses the patch if the settings differ from those that the caller expects (`ifOwn`). A patch that changes nothing
-  // succeeds anyway, so that a caller can repeat it after a lost answer.
+  // `ifOwn` holds the settings that the caller expects, and `changed` names those that have another value now. Any such
+  // difference is a conflict, unless the patch would change nothing. So a caller can repeat it after a lost answer.
   if (changed.length > 0 && differences(own, next).length > 0)
     throw new QueueError('settings-conflict', `Another call has changed ${changed.join(', ')} meanwhile.`);
   return next;

@@ -71,15 +71,16 @@ export async function setSchedule(
   checkScheduleName(name);
   const topic = checkTopic(input.topic);
   const settings = await settingsOf(engine, topic);
-  // A call that pauses the schedule may repeat its stored priority, even if the topic's priority `bands` no longer
-  // allow it. Otherwise the call would fail validation, and the schedule would keep firing.
+  // The topic's setting `bands` may have changed, and no longer allow the schedule's stored priority. A call that
+  // pauses the schedule may still pass that priority. Otherwise it would be refused, and the schedule would keep
+  // firing.
   const hasStoredPriority = (): boolean => state.get('schedule', { name })?.priority === input.priority;
   const isPause = input.paused === true && input.priority !== undefined && (await engine.execute(hasStoredPriority));
   await engine.topicScan.checkedPause(topic);
   const allowed = isPause ? { ...settings, bands: [input.priority!] } : settings;
   const given = checkSchedule(name, input, allowed, env.now(), engine.maxPayloadBytes);
-  // Computes and caches the next firings here, where the CPU time is charged to the caller's API key. That can take
-  // many milliseconds for a pattern that rarely fires. `infoOf` below reuses the result.
+  // Computes the next firings only to cache them for `infoOf` below. For a pattern that rarely fires, this can take
+  // many milliseconds. At this point of the call, that CPU time is charged to the caller's API key.
   nextFirings(given, env.now());
   const seenAt = optionalInteger(input.ifUpdatedAt, '/ifUpdatedAt', 0, Number.MAX_SAFE_INTEGER);
   const change = (): ScheduleRow => {
@@ -90,7 +91,7 @@ export async function setSchedule(
     // an operator's pause.
     const definition = input.paused === undefined && stored !== null ? { ...given, paused: stored.paused } : given;
     if (before !== null && isSame(before, definition)) return before;
-    // Checks that the memory has room for the schedule's timer. A paused schedule has none, so a resume is checked too.
+    // A new or resumed schedule needs a timer, so this checks that the memory has room for one.
     if (before === null || (before.paused && !definition.paused)) engine.memory.checkRoom('new schedules');
     if (seenAt !== null && stored === null) throw scheduleNotFound(name);
     if (seenAt !== null && stored?.updatedAt !== seenAt)
@@ -176,7 +177,8 @@ function unchanged({ state }: Engine, row: ScheduleRow): ScheduleRow | null {
 }
 
 /**
- * Returns a schedule's key. Reading it reserves memory for the largest payload, which limits concurrent reads (Q10).
+ * Returns a schedule's key, with the largest possible payload size. A read of the key reserves that much memory, which
+ * limits the number of concurrent reads (Q10).
  */
 const sizedKey = (name: string): SizedKey<'schedule'> => ({ name, bytes: SCHEDULE_PAYLOAD_BYTES });
 
@@ -192,7 +194,8 @@ export const fire = (engine: Engine, name: string, log: QueueLogger): Promise<vo
 
 async function fireLocked(engine: Engine, name: string, log: QueueLogger): Promise<void> {
   const { state, env, counters } = engine;
-  // Reads the clock once, before the loop. On a slow store, newly due firings could keep the loop running for ever.
+  // Uses one fixed `now` for the whole loop. Otherwise, on a slow store, new firings could become due faster than the
+  // loop enqueues them, and it would never end.
   const now = env.now();
   for (;;) {
     const readAt = env.now();
@@ -219,8 +222,8 @@ async function fireLocked(engine: Engine, name: string, log: QueueLogger): Promi
       log.warn({ schedule: name, code: refused.code }, 'refused to enqueue the task of a schedule');
     }
     const retryReason = refused === undefined ? null : reasonToRetry(refused, row, due.times[0]! < now - RETRY_MS);
-    // If a refused firing will be retried, records just the firings before it. Those must be recorded now, or the retry
-    // would enqueue them a second time if the schedule got another topic meanwhile.
+    // If a refused firing will be retried, records only the firings before it as done. Without that record, the retry
+    // would repeat them too. If the schedule's topic had changed by then, no message id would deduplicate them.
     const results = retryReason === null ? answers : answers.slice(0, answers.indexOf(refused!));
     if (retryReason !== null && results.length === 0) return postpone(engine, row, retryReason);
     const missed = due.missed + results.filter(({ id }) => id === null).length;
@@ -265,7 +268,7 @@ function reasonToRetry(
 }
 
 /**
- * Finds the due firings of a schedule. Call it in a step, because after a long outage it takes milliseconds (Q10).
+ * Finds the due firings of a schedule. After a long outage this takes milliseconds, so call it inside a step (Q10).
  * @returns null if the schedule is deleted or paused
  */
 function withDueFirings(row: ScheduleRow | null, now: number) {
@@ -280,9 +283,11 @@ const firingBytes = ({ payload, metadata }: ScheduleRow): number =>
   payload.length + decodedBytes({ payload: 'null', metadata });
 
 /**
- * Enqueues one task for each time. Large tasks first wait for memory, because many schedules fire at once (Q10).
- * @param readAt when the row was read. The topic's owner refuses a call that arrives much later. By then, another
- * server may have enqueued these firings, and the message ids that deduplicate them may have expired
+ * Enqueues one task for each of `times`. It first reserves memory for the tasks, because many schedules with large
+ * payloads can fire at once (Q10).
+ * @param readAt when the schedule's row was read. The topic's owner refuses an enqueue that arrives long after
+ * `readAt`. By then, another server may have enqueued these firings, and the message ids that deduplicate them may have
+ * expired
  */
 function enqueueFirings(
   engine: Engine,
@@ -310,8 +315,9 @@ async function inFittingParts(
   if (results !== null) return results;
   const [first, second] = halvesOf(tasks);
   const head = await inFittingParts(first, send);
-  // Once the store or the topic is full, refuses the second half without sending it. The schedule can record only the
-  // firings before the first such refusal.
+  // If the first half has met a full store or topic, gives the second half the same refusal without sending it. If the
+  // schedule retries, it records only the firings before that refusal. A later firing would be enqueued, but not
+  // recorded.
   const full = head.find((result) => 'code' in result && ['store-full', 'topic-full'].includes(result.code));
   return [...head, ...(full === undefined ? await inFittingParts(second, send) : second.map(() => full))];
 }
@@ -361,7 +367,8 @@ function stateAfterChange(
   const nextAt = paused ? null : timetable.next(after);
   // Forgets the last runs if the schedule's topic changes, because a task id is valid only in its own topic.
   const lastTasks = row.topic === topic ? row.lastTasks : '';
-  // Counts refused firings as missed if this change cancels their retry.
+  // Firings that were refused (`row.refusal`) may still await a retry. A pause, or a new pattern or time zone, cancels
+  // that retry, so those firings count as missed.
   const skipped = row.refusal === null || (keepsTimes && !paused) ? undefined : withDueFirings(row, now)?.due;
   const missed = row.missed + (skipped === undefined ? 0 : skipped.missed + skipped.times.length);
   const changes = { updatedAt: now, firedUpTo, nextAt, lastTasks, missed, refusal: null };
@@ -372,8 +379,8 @@ function stateAfterChange(
 function taskOf(row: ScheduleRow, at: number): TaskInput {
   const own = firingMetadata(row.name, at);
   return {
-    // `JsonText` avoids parsing the stored JSON. A firing has no caller, so no API key's budget would limit the time
-    // spent on parsing (Q10).
+    // `JsonText` passes the stored JSON on without parsing it. Parsing time is normally limited by the budget of the
+    // caller's API key, but a firing has no caller (Q10).
     payload: typeof row.payload === 'string' ? (new JsonText(row.payload) as never) : row.payload,
     messageId: firingId(row, at),
     metadata: { ...metadataOf(row), ...own },

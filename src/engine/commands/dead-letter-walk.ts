@@ -40,9 +40,9 @@ export async function walkDeadLetters(
   const isLetter = (task: TaskRow): boolean =>
     stateOf(state.topic(task.topic), task, env.now()) === 'dead' && !isPastRetention(task, env.now());
   let changed = 0;
-  /** The longest common prefix of the walked topics' names. It selects the cached queries to clear afterwards. */
+  /** The longest common prefix of the walked topics' names. The walk ends by clearing cached queries below it. */
   let begin: string | undefined;
-  // Limits the walk to about one step of rows at a time (Q10). Small topics still run in parallel.
+  // Limits the rows in progress, across all topics, to about one step (Q10). Several small topics still fit at once.
   const rows = new FairSemaphore(KNOBS.stepRows);
   const failures: unknown[] = [];
   const isOver = (): boolean => failures.length > 0 || changed === limit;
@@ -113,8 +113,8 @@ async function withReason(engine: Engine, page: readonly KeyOf<'task'>[], reason
   };
   while (matches.length < page.length) {
     await steps.turn(page[0]!.topic);
-    // Waits for a commit if a letter matches, because the letter may not be durable yet. After a rollback, a letter
-    // with another reason could get the same id, and would be changed by mistake.
+    // Waits for a commit if a letter matches, because the letter may not be durable yet. If it were rolled back, a
+    // letter with another reason could get its id, and the walk would change that letter by mistake.
     matches.push(...(await engine.execute(examineSlice, (slice) => slice.includes(true))));
   }
   return page.filter((_, index) => matches[index]);

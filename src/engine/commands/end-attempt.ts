@@ -23,7 +23,8 @@ export function endAttempt(
 ): Promise<TaskInfo> {
   const reason = checkReason(options.reason, '/reason') ?? 'an operator ended the attempt';
   const { state, env } = engine;
-  // Declared outside the decision, so that its reruns agree on the due time (see `receivedAt` in `settle.ts`).
+  // Reads the clock and the jitter only once, so that each rerun of the decision computes the same due time for the
+  // retry (see `receivedAt` in `settle.ts`).
   const [askedAt, jitter] = [env.now(), env.random()];
   const locate = (topic: Topic, now: number) => findIf(state, topic, id, options, now);
   return describeTask(engine, name, locate, (task, topic, now) => {

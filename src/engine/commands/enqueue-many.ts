@@ -36,7 +36,10 @@ interface Item {
   readonly index: number;
   /** The validated task, or its error. Null: not validated yet, because validation needs the topic's settings. */
   checked: Checked | null;
-  /** Null: not computed yet. Each later step needs the checksum again, and a payload can have megabytes. */
+  /**
+   * The task's checksum for the receipt. Null: not computed yet. It is cached, because each later step needs it again,
+   * and a payload can have megabytes.
+   */
   checksum: number | null;
 }
 
@@ -61,7 +64,7 @@ export async function enqueueMany(
     if (item instanceof QueueError) results[index] = refusal(item);
     else items.push(item);
   }
-  // Declared outside the decision, which can run several times and must see the same values each time (see `enqueue`).
+  // The time and the uids are declared outside the decision, so that they stay the same when it reruns (see `enqueue`).
   const now = env.now();
   const isRetry = checkRetry(firstTriedAt, now);
   const uids: string[] = [];
@@ -118,7 +121,7 @@ export async function enqueueMany(
 }
 
 /**
- * The number of items in one step (Q10). It is smaller in two cases:
+ * Returns the number of items for one step (Q10). Usually one step takes all items. They are split in two cases:
  * - The topics have many prefixes. Each prefix has a row of counts to load and write.
  * - Many topics are not resident. A local store blocks the event loop while it loads them, and writes their pages.
  */
@@ -173,8 +176,8 @@ function load(
 }
 
 /**
- * Serializes an invalid task's payload for the checksum, in the same form as a valid task's. If settings change, a
- * retry of the task may be valid, and its checksum must still match.
+ * Serializes an invalid task's payload for the checksum, in the same form as a valid task's. The topic's settings may
+ * change, so that the same task is valid when the producer retries. Both tries must have the same checksum.
  */
 function textOf({ payload }: TaskInput): Payload {
   try {

@@ -63,9 +63,9 @@ export interface Call {
 /** An upper bound for the time a server spends on retrying a call: the first try, a failover, and the second try. */
 const RETRY_SPAN_MS = 120_000;
 /**
- * How late `checkRetry` still accepts the enqueue of a schedule's task. The limit is long, because two servers' clocks
- * can differ by hours after the database's clock was set back. That is safe: the message ids that deduplicate these
- * tasks are kept for at least a day.
+ * How long after its first try `checkRetry` still accepts the enqueue of a schedule's task. The limit is long, because
+ * two servers' clocks can differ by hours after the database's clock was set back. Within the limit, an enqueue cannot
+ * create a duplicate, because the message ids of these tasks are kept for at least a day.
  */
 const FIRING_SPAN_MS = FIRING_WINDOW_MS - RETRY_SPAN_MS;
 const OPTIONS: ReadonlySet<string> = new Set<keyof EnqueueOptions>(['idempotencyKey', 'firstTriedAt']);
@@ -82,8 +82,8 @@ export async function enqueue(
   const key = checkIdempotencyKey(options.idempotencyKey);
   const { state, env } = engine;
   const copies = copyInput(inputs);
-  // The time and the uids must not change when the decision reruns. A large payload is written between two runs, under
-  // a key that contains the task's uid and due time.
+  // Fixes the time and the uids outside the decision, so that they stay the same when it reruns. The engine writes a
+  // large payload between two runs, under a key that contains the task's uid and due time. The rerun must use that key.
   const now = env.now();
   const isFiring = copies.every((input) => typeof input?.messageId === 'string' && isFiringId(input.messageId));
   const isRetry = checkRetry(options.firstTriedAt, now, isFiring ? FIRING_SPAN_MS : RETRY_SPAN_MS);
@@ -157,8 +157,9 @@ export function enqueueOne(engine: Engine, call: Call, task: CheckedTask, index:
 }
 
 /**
- * Asks for the rows of all message ids in one read. Message ids that come from an idempotency key are numbered in
- * sequence. For those it also prefetches the next numbers, which saves a read when the client sends more tasks.
+ * Requests the rows of all the tasks' message ids in one read. Message ids that are derived from an idempotency key are
+ * numbered in sequence. For such ids, it also prefetches the next numbers, which saves a read when the client sends
+ * more tasks.
  */
 function needMessages({ state }: Engine, topic: string, tasks: readonly Checked[]): void {
   const ids = tasks.map((task) => (task instanceof QueueError ? null : task.messageId)).filter((id) => id !== null);
@@ -266,22 +267,24 @@ function insert(
 function messageRow({ state }: Engine, topic: Topic, messageId: string, { onDuplicate }: CheckedTask, now: number) {
   const key = { topic: topic.name, key: messageIdKey(messageId) };
   let row = state.get('message', key);
-  // A task that was enqueued during a purge may have survived it (see `hasSurvived`), and must keep its message id. Ids
-  // of older generations count as free, so this moves the id to the current generation.
+  // Moves the message id to the current generation if its task has survived a purge (see `hasSurvived`). That happens
+  // to a task that is enqueued during the purge. In the older generation, its id would wrongly count as free.
   if (row?.settledAt === null && row.generation < topic.generation && resolvePointer(state, topic, row.key, null)) {
     state.put('message', row, changed(row, { generation: topic.generation }));
     row = state.get('message', key);
   }
-  // Ends the wait of a debounced task (see `HELD`) if a purge has freed its message id. Otherwise it would wait for
-  // ever, because the new task overwrites `row.heldBy`.
+  // A held task (see `HELD`) waits for the task that `row.heldBy` names. If a purge has freed the message id, this ends
+  // that wait now. The new task will overwrite `row.heldBy`, and the held task would then wait for ever.
   if (row?.heldBy != null && row.generation < topic.generation) {
     endHold(state, messageId, row, now);
     row = state.get('message', key);
   }
   if (row?.settledAt !== null) return row;
-  // Avoids reading the earlier task where possible, because crawlers send mostly duplicates. Even if that task has just
-  // expired, the dedup window still blocks its id. Three cases need the read: the topic has no dedup window, a purge is
-  // running, or the earlier task is held (see `HELD`). A held task has no timer, so it may have expired long ago.
+  // With `keep`, skips reading the earlier task, because crawlers send mostly duplicates. The read would rarely matter:
+  // even if that task has just expired, the dedup window still blocks its id. The read is needed in three cases:
+  // - The topic has no dedup window.
+  // - A purge is running.
+  // - The earlier task is held (see `HELD`). A held task has no timer, so it may have expired long ago.
   const mayHaveEnded = topic.settings.dedupWindowMs === 0 || topic.row?.purging === 1 || row.heldBy !== null;
   if (onDuplicate === 'keep' && !mayHaveEnded) return row;
   // Ends the earlier task now if it has expired or was purged, but its row does not show that yet. Otherwise the new
@@ -293,7 +296,7 @@ function messageRow({ state }: Engine, topic: Topic, messageId: string, { onDupl
   return state.get('message', key);
 }
 
-/** Indexes the earlier task by its uid, before a new task takes over its message id. */
+/** Keeps the earlier task findable when a new task takes over its message id, by indexing it under its uid. */
 function keepFindable({ state }: Engine, topic: Topic, message: MessageRow, now: number): void {
   const task = resolvePointer(state, topic, message.key, message.uid);
   if (task !== null && task.taskId === null && !isPastRetention(task, now)) pointByUid(state, task, message.settledAt);

@@ -11,7 +11,7 @@ import { inlineBytes } from '../state/task-row.ts';
 import { toQueueError } from '../store-errors.ts';
 import { settle } from './settle.ts';
 
-/** The delay of a task whose payload was unavailable. It lets the later tasks of its topic overtake it (Q5). */
+/** How long a task is delayed after its payload was unavailable. Meanwhile later tasks can overtake it (Q5). */
 const UNAVAILABLE_DELAY_MS = 1_000;
 
 /**
@@ -36,8 +36,8 @@ export function decodeGrants(engine: Engine, grants: readonly Grant[]): Promise<
 
 /** Releases tasks that no worker will receive. See `releaseUndelivered`. */
 export function releaseGrants(engine: Engine, grants: readonly Grant[], delayMs = 0): Promise<void> {
-  // While commits are late, assumes that the leases are still held. Memory may already show a release that the store
-  // will refuse.
+  // Whether the leases may still need a release. While commits are late, the answer is always yes: memory may show the
+  // tasks as released, but the store may still refuse that commit.
   const mayBeHeld = (): boolean => engine.commits.isLate || grants.some((grant) => isHeld(engine, grant));
   const context: ReleaseContext = {
     timer: engine.env.timer,
@@ -54,9 +54,7 @@ async function decodeReadable(engine: Engine, grants: readonly Grant[]): Promise
   const tasks: LeasedTask[] = [];
   /** The last error of each topic. */
   const errors = new Map<string, unknown>();
-  /**
-   * The tasks that follow an unreadable task in an ordered topic. They are released, so that they cannot overtake it.
-   */
+  /** In an ordered topic, the tasks after an unreadable task. They are released, or they would run before that task. */
   const followers: Grant[] = [];
   for (const grant of grants) {
     const { topic, payload: inRow } = grant.row;

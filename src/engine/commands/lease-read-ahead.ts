@@ -45,14 +45,15 @@ export async function executeLease(
 }
 
 /**
- * Counts a call that has had a cache miss in a topic. When the count reaches 2, 4, 8 and so on, reads ahead for twice
- * that many calls. So the work stays linear in the number of calls.
- * @returns a function to call when the rows have arrived, or their read has failed
+ * Counts the calls that wait after a cache miss in a topic. When the count reaches 2, 4, 8 and so on, reads ahead for
+ * twice that many calls. Reading only at these counts keeps the total work linear in the number of calls.
+ * @returns a function that resets the count. Call it when the rows have arrived, or their read has failed
  */
 function countMiss(engine: Engine, topic: string, request: CheckedLease): () => void {
   const calls = engine.leaseMisses.getOrInsertComputed(topic, () => ({ count: 0 }));
   const count = ++calls.count;
-  // Starts after the running decision. Ignores errors, because the call that needs the rows will meet them too.
+  // Starts the read-ahead after the running decision. Ignores its errors, because a call that needs these rows will run
+  // into the same error, and report it.
   if (count > 1 && Number.isInteger(Math.log2(count)))
     queueMicrotask(() => readAhead(engine, request, 2 * count).catch(() => {}));
   return () => {

@@ -60,8 +60,8 @@ interface Call {
   /** The number of purged or expired tasks that the call has ended. */
   ended: number;
   /**
-   * The work spent on skipping, counted in rows. A long run of settled tasks adds `KNOBS.stepRows`, and each
-   * `skipUnleasableLog` adds 1.
+   * The work that the call has spent on skipping, as a number of rows. Skipping a long run of settled tasks counts as
+   * `KNOBS.stepRows` rows. Each call of `skipUnleasableLog` counts as one.
    */
   skipped: number;
   /** The last topic in which the call has ended or skipped tasks. */
@@ -70,7 +70,8 @@ interface Call {
   bytes: number;
   readonly maxBytes: number;
   /**
-   * The size of the rows that the call has read and declined. The call stops when this reaches `ANSWER_BYTES` (Q10).
+   * The size of the rows that the call has read but not leased (see `Share.isDeclined`). The call stops when this size
+   * reaches `ANSWER_BYTES` (Q10).
    */
   declinedBytes: number;
   readonly misses: LoadRequest[];
@@ -84,7 +85,10 @@ interface Call {
   hasMetBlocked: boolean;
 }
 
-/** The size limit of a lease call while more than `KNOBS.grantedBytes` of leased rows wait to be parsed. */
+/**
+ * The reduced size limit of a lease answer. It applies while the server has a backlog: more than `KNOBS.grantedBytes`
+ * of leased rows that wait to be parsed.
+ */
 const BACKLOGGED_BYTES = ANSWER_BYTES / 64;
 
 /**
@@ -193,8 +197,9 @@ const isFull = (call: Call): boolean =>
   hasCleanedStep(call);
 
 /**
- * Sends a topic to the back of the round robin if the call has used up its budget on that topic's purged, expired or
- * settled tasks. Otherwise the topic would stay first, and block the others until all those tasks are gone (Q8).
+ * Sends a topic to the back of the round robin if the call has used up its budget on cleaning that topic. Cleaning
+ * means ending purged or expired tasks, and skipping settled ones. Without this, the topic would stay first, and block
+ * the other topics until it is clean (Q8).
  */
 function chargeCleaning({ feeder }: Engine, call: Call, selection: Selection): void {
   if (call.cleaned !== null && (hasCleanedStep(call) || (call.tasks.length === 0 && isFull(call))))
@@ -202,8 +207,9 @@ function chargeCleaning({ feeder }: Engine, call: Call, selection: Selection): v
 }
 
 /**
- * Throws the collected cache misses together, so that one round of reads serves all topics.
- * @returns true if the call must instead end with the tasks that it has
+ * Throws all collected cache misses as one, so that one round of reads serves all topics. A call that has tasks, and
+ * has reached its limit of loads, ends instead.
+ * @returns true if the call must end with the tasks that it has. False if there are no misses
  * @throws CacheMiss
  */
 function loadOrEnd({ misses, tasks, isOutOfLoads }: Call): boolean {
@@ -219,8 +225,8 @@ const isPrefetching = ({ tasks, request }: Call): boolean => tasks.length >= req
  * Whether a task may wait in a worker's buffer. These tasks may not:
  * - A task of a topic with limits (see `allowsPrefetch`).
  * - A task with a time-out, because the time would run while it waits.
- * - A task whose lease ran out twice or more. The client suspects it of crashing workers, and would make other suspects
- *   wait for it (`client/suspects.ts`).
+ * - A task whose lease ran out twice or more. The client suspects such a task of crashing workers, and would hold back
+ *   other suspected tasks while this one is in the buffer (`client/suspects.ts`).
  * - A task on its last attempt, because a crash of the worker would dead-letter it before it runs.
  */
 const mayPrefetch = ({ settings }: Topic, { attempt, maxAttempts, maxRunMs, history }: TaskRow): boolean =>
@@ -255,8 +261,8 @@ function takeByTier(engine: Engine, call: Call, width: number): boolean {
     chargeCleaning(engine, call, selection);
     // Stops if a task of this tier was too large or could not be prefetched. Lower tiers must not overtake it.
     if (topics.some((topic) => call.shares.get(topic)?.isDeclined)) break;
-    // Also stops if only the first `width` topics were tried, and the call has ended or skipped tasks. This tier may
-    // have more ready topics, which lower tiers must not overtake.
+    // Also stops if this tier may have ready topics beyond the first `width`, which lower tiers must not overtake. That
+    // can happen when the tried topics had only tasks to end or skip (`call.cleaned`), and so did not fill the call.
     if (topics.length === width && call.cleaned !== null) break;
     call.awaitsFeeder =
       !isFull(call) && (call.tasks.length > 0 || !isPrefetching(call)) && feeder.expectsMore(selection);
@@ -338,8 +344,9 @@ function shareOf(engine: Engine, call: Call, topic: Topic): Share {
   if (known !== undefined) return known;
   const allowed = allowedIn(engine, topic, call.request);
   if (allowed < 1 || engine.scheduler.readyTopics.hasStaleEntry(topic)) {
-    // The topic's entry in `readyTopics` is outdated: its prefix has just got a limit, the clock was set back, or a bug
-    // has lost an update. `offer` corrects the entry, which would otherwise hide the topics behind it (Q8).
+    // `readyTopics` has an outdated entry for this topic. Possible causes: its prefix has just got a limit, the clock
+    // was set back, or a bug has lost an update. `offer` corrects the entry. Otherwise the topic would stay in front,
+    // and block the topics behind it (Q8).
     call.hasMetBlocked = true;
     engine.state.undo.afterDecision(() => engine.scheduler.offer(topic));
   }
@@ -387,8 +394,9 @@ function take(engine: Engine, call: Call, share: Share, logs: readonly Log[], li
         left--;
         if (!topic.settings.ordered) continue;
         share.historyBytes += historyBytes(row);
-        // In an ordered topic, takes no more tasks after one whose earlier lease ran out. The worker may suspect that
-        // task of a crash, and release it unstarted (`client/suspects.ts`). Later tasks would then overtake it.
+        // In an ordered topic, stops after a task whose earlier lease ran out. The worker may suspect that task of
+        // causing a crash, and release it unstarted (`client/suspects.ts`). Later tasks of this call would then
+        // overtake it.
         if (lapsesOf(row.history) > 0 || share.historyBytes > ORDERED_HISTORY_BYTES) [share.allowed, left] = [0, 0];
       }
     }
@@ -429,8 +437,9 @@ function nextTask(engine: Engine, call: Call, log: Log, wanted: number): TaskRow
   const skipped = derived.skipSettled(log);
   const row = log.scanCursor < log.nextId ? taskIn(log, log.scanCursor) : null;
   if (row === undefined) {
-    // Ends the call (through `isFull`) after many settled tasks, so that the new scan cursor is committed. A cache miss
-    // would roll the cursor back, and the rerun would need all skipped rows in the cache.
+    // After skipping many settled tasks, ends the call (`call.skipped` makes `isFull` true), so that the advanced scan
+    // cursor is committed. Reporting a cache miss instead would roll the cursor back, and the rerun would need all
+    // skipped rows in the cache again.
     if (retry !== undefined && skipped >= Math.min(KNOBS.stepRows, rowsWithinBytes(log, log.scanCursor - skipped))) {
       call.skipped += KNOBS.stepRows;
       call.cleaned = log.topic;
@@ -442,7 +451,8 @@ function nextTask(engine: Engine, call: Call, log: Log, wanted: number): TaskRow
   if (retry === undefined || row === undefined) return undefined;
   if (retry === null && row === null) skipUnleasableLog(engine, call, log);
   if (retry === null || row === null) return retry ?? row;
-  // A retry with a future timestamp (clock skew) counts as older. Otherwise new tasks would overtake it until then.
+  // Treats a retry whose `changedAt` is in the future (clock skew) as the older task. Otherwise new tasks would
+  // overtake the retry until the clock reaches that time.
   const isOlder = retry.changedAt < row.changedAt || retry.changedAt > call.now;
   return log.topic.settings.ordered || isOlder ? retry : row;
 }
@@ -455,8 +465,9 @@ export function uncachedRetries(log: Log, count: number): KeysRequest {
 }
 
 /**
- * Skips a topic for a while, because its log counts ready retries that are missing from the retry queue. Otherwise the
- * topic would stay first in the round robin, and starve the others. The rescuer restores the missing retries later.
+ * Handles an inconsistent log, which counts ready retries that its retry queue does not have. Lease calls skip the
+ * log's topic for a while. Otherwise the topic would stay first in the round robin, and starve the others. The rescuer
+ * restores the missing retries later.
  */
 function skipUnleasableLog({ state, scheduler }: Engine, call: Call, log: Log): void {
   invariant(log.readyRetries > 0, log.toRow(), 'a task is counted as ready, but does not exist');
@@ -515,9 +526,10 @@ function leaseTask({ state }: Engine, call: Call, log: Log, row: TaskRow): void 
 }
 
 /**
- * Picks the lease calls that start with the least recently served tier (the setting `tierShare`). A fixed period could
- * always pick the calls of a worker that asks only for urgent tasks, and the lower tiers would starve. The golden ratio
- * avoids that: the fractional parts of its multiples spread evenly, even over every n-th call.
+ * With the setting `tierShare`, a percentage of the lease calls starts with the least recently served tier.
+ * `logsInOrder` picks those calls by the fractional part of the call's number times the golden ratio. This spreads them
+ * evenly over workers that take turns. Picking every n-th call could always hit a worker that asks only for urgent
+ * tasks, and the lower tiers would starve.
  */
 const GOLDEN_RATIO = (1 + Math.sqrt(5)) / 2;
 

@@ -20,15 +20,15 @@ import { allowedIn, lease } from './lease.ts';
 import { executeLease } from './lease-read-ahead.ts';
 
 /**
- * How long even a call with `waitMs: 0` may go on ending purged and expired tasks, skipping unavailable topics, or
- * waiting for the feeder.
+ * How long a call may keep trying although its `waitMs` is shorter, or 0. It uses the time to end purged and expired
+ * tasks, to skip unavailable topics, or to wait for the feeder.
  */
 const CLEANUP_MS = 500;
 
 /**
- * How long a call waits for the feeder before it tries the topics that are ready. A tenant can make the reads of its
- * own prefix slow, and must not delay a worker that also serves other tenants (Q10). A call with many prefixes waits
- * longer, because each of its attempts costs more.
+ * How long a call waits for the feeder's reads before it tries the topics that are already ready. Without a limit, one
+ * tenant's slow reads would delay a worker that also serves other tenants (Q10). A call with many prefixes waits
+ * longer, because each of its lease attempts costs more.
  */
 const FILL_WAIT = { ms: 50, msPerPrefix: 0.5 };
 
@@ -77,12 +77,12 @@ class LongPoll {
   /** When the call started or was last woken. The lease latency metric excludes the time spent waiting. */
   #activeSince: number;
   #failedReads = 0;
-  /** Whether the running attempt has begun before the feeder's reads have ended (`FILL_WAIT`). */
+  /** Whether the current lease attempt began while the feeder was still reading, because `FILL_WAIT` had run out. */
   #isEarly = false;
   #state: PollState = { name: 'leasing' };
-  /** Tells the scheduler whether the woken call has leased tasks. It resolves the last promise from `#onWoken`. */
+  /** Resolves the last promise that `#onWoken` returned. This tells the scheduler whether the call has leased tasks. */
   #reportOutcome: ((hasLeased: boolean) => void) | undefined;
-  /** Ends the pin on the call's feeds. Null: the call is not searching. */
+  /** Lets the feeder evict the call's feeds again (see `Feeder.pin`). Null: the call has no feeds pinned. */
   #unpinFeeds: (() => void) | null = null;
 
   constructor(engine: Engine, request: CheckedLease, signal: AbortSignal | undefined) {
@@ -143,7 +143,7 @@ class LongPoll {
    */
   async #lease(): Promise<void> {
     this.#engine.feeder.checkRoom(this.#request);
-    // Renews the pin, because the call may need other feeds by now.
+    // Pins the call's feeds anew, so that they stay cached while it searches. It may need other feeds than last time.
     const unpinEarlier = this.#unpinFeeds;
     this.#unpinFeeds = this.#engine.feeder.pin(this.#request);
     unpinEarlier?.();
@@ -157,13 +157,14 @@ class LongPoll {
       quarantineDamaged(this.#engine.state, error);
       return this.#avoidUnavailable(asUnavailable(this.#engine, this.#request, error));
     }
-    // Throws the error of `feeder.fill`, if any, when the call has found no task and is about to search again.
+    // The call has found no task, and is about to search again. If the feeder's reads have failed, throws their error
+    // instead. `filling` has already settled, so this does not wait.
     if (this.#state.name === 'leasing' && !this.#isEarly) await filling;
   }
 
   /**
-   * Whether the call must wait for the feeder's running reads before it answers without a task. Its `waitMs` is too
-   * short to rely on a wake-up.
+   * Whether the call must wait for the feeder's running reads before it answers without a task. This applies only to a
+   * call with a short `waitMs`, which would time out before the feeder could wake it.
    */
   get #awaitsReads(): boolean {
     return this.#isEarly && !waitsForWakeUp(this.#request) && !this.#signal?.aborted;
@@ -253,8 +254,9 @@ class LongPoll {
 }
 
 /**
- * Returns the turn that a woken call must await before it loads several topics, or null for a smaller load. Otherwise
- * many calls that wake together could load 1,000 topics each in one turn of the event loop (Q10).
+ * Makes a woken call wait for its turn if it must load several topics. Otherwise many calls that wake together could
+ * load 1,000 topics each without yielding to the event loop (Q10).
+ * @returns a promise for the turn. Null: the call may load at once
  */
 const turnToLoad = ({ steps }: Engine, miss: CacheMiss): Promise<void> | null =>
   miss.topicRequests.length > 1 ? steps.turn(miss.topic) : null;
@@ -379,9 +381,9 @@ export async function untilReady(
 }
 
 /**
- * Whether the answer to a peer should wait, because the feeder may still find tasks that `order: 'priority'` must
- * serve. Example: tier 2 has enough tasks, but the feeder is still searching tier 9. If this server answered now, the
- * peer would lease from tier 2 first (Q7).
+ * Whether this server should delay its answer to a peer, because the feeder may still find more urgent tasks. This
+ * applies only to `order: 'priority'`. Example: tier 2 has enough tasks, but the feeder is still searching tier 9. If
+ * this server answered now, the peer would lease from tier 2 first (Q7).
  */
 function mayFindHigherTier({ feeder }: Engine, request: CheckedLease, counts: readonly number[]): boolean {
   if (request.order !== 'priority') return false;
@@ -400,9 +402,9 @@ function readyByTier(engine: Engine, request: CheckedLease): readonly number[] {
   let left = request.max;
   const allowances = new Map<Topic, number>();
   /**
-   * Counts a topic's ready tasks in a tier, but only as many as the topic's limits allow. Otherwise 100 ready tasks
-   * with a limit of 1 would wake 100 calls at the peer. Those tasks could also fill `request.max` before a lower tier
-   * is counted (Q7).
+   * Counts a topic's ready tasks in a tier, but only as many as the topic's limits allow. Example: a topic has 100
+   * ready tasks, and may lease 1. Reporting 100 would wake 100 calls at the peer. It could also fill `request.max`, and
+   * hide the leasable tasks of lower tiers (Q7).
    */
   const countIn = (topic: Topic, tier: number): number => {
     const ready = topic.settings.ordered ? topic.readyRows : topic.log(tier).ready;

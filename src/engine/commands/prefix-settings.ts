@@ -22,8 +22,8 @@ export async function withAllPrefixes<A>(engine: Engine, decide: () => A): Promi
   for (let refreshedAt = 0; ; await refreshPrefixes(engine, silentLogger)) {
     const outcome = await engine.execute(() => {
       const changes = nextChange(engine) - 1;
-      // Runs `decide` once this server has all prefix changes, or after one refresh. If a change is still missing then,
-      // the store has lost it, and no further refresh would find it.
+      // `changes` counts all changes of prefixes so far. If this server lacks some, returns that count, and the loop
+      // refreshes. If some are still missing after that refresh, the store has lost them, so `decide` runs anyway.
       return slots.changes >= changes || refreshedAt === changes ? { answer: decide() } : changes;
     });
     if (typeof outcome === 'object') return outcome.answer;
@@ -87,8 +87,8 @@ export async function refreshPrefixes(engine: Engine, log: QueueLogger): Promise
 async function readChangedSlots(engine: Engine, log: QueueLogger): Promise<boolean> {
   const { prefixes } = engine.state;
   const { slots, refreshedVersion: since } = prefixes;
-  // Falls back to a full read on the first refresh, or if the change numbered `since` was rolled back. A different
-  // change may then get the same number.
+  // Falls back to a full read in two cases: this is the first refresh, or the last change seen (number `since`) was
+  // rolled back. After a rollback, a different change may get the same number, and would be overlooked.
   if (since === null || since > slots.changes) return false;
   const [counter] = await engine.store.read('prefix', [PREFIXES_VERSION]);
   const version = counter?.version ?? 0;
@@ -99,7 +99,8 @@ async function readChangedSlots(engine: Engine, log: QueueLogger): Promise<boole
   const missed = recent.filter((change) => slots.isNewer(change));
   const keys = Array.from(new Set(missed.map(({ slot }) => slot)), (slot) => ({ slot }));
   for (const row of await engine.store.read('prefix', keys)) if (row !== null) await applyStored(engine, row, log);
-  // A changed row has not reached the tables yet. The next refresh reads it again.
+  // If a change is still missing, its row has not reached the tables yet. `refreshedVersion` stays as it is, so the
+  // next refresh reads that row again.
   if (missed.some((change) => slots.isNewer(change))) return true;
   if (slots.changes < version) return false;
   prefixes.refreshedVersion = version;

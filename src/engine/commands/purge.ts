@@ -76,8 +76,8 @@ export async function purgeTopics(
   };
   // Rethrows `not-owner` even if some topics are purged, so that the cluster repeats the purge at the new owners.
   if (!hasFreedIds(engine, name, key)) await acrossTopics(engine, purgeAll, (error) => hasBegun && !isNotOwner(error));
-  // Frees the message ids last. If they were freed first, a new task could take one and then be purged, and that id
-  // would stay taken.
+  // Frees the message ids only after the topics are purged. In the other order, a new task could take a freed id in
+  // between. The purge would then cancel that task, but its id would stay taken.
   if (!forget) return;
   stopIfAborted(signal);
   await freeMessageIds(engine, name, key).catch((error: unknown) => {
@@ -109,7 +109,10 @@ export const freeMessageIds = (engine: Engine, prefix: string, purgeKey: string 
     changePrefix(engine, prefix, { generation: engine.state.prefixes.generationOf(prefix) + 1, purgeKey }, true);
   });
 
-/** Whether the purge of a prefix with this idempotency key has freed the message ids, which is its last step. */
+/**
+ * Whether a purge of the prefix with this idempotency key has already freed the message ids. If so, that purge is
+ * complete, because freeing them is its last step.
+ */
 const hasFreedIds = ({ state }: Engine, prefix: string, purgeKey: string | null): boolean =>
   purgeKey !== null && state.prefixes.rowOf(prefix)?.purgeKey === purgeKey;
 

@@ -59,8 +59,8 @@ export function receiptName(producer: Producer, tenant: readonly string[] | unde
     throw invalid('/producer/id', id, `1 to ${PRODUCER_ID_CHARACTERS} visible ASCII characters`, 'randomUUID()');
   integer(producer.sequence, '/producer/sequence', 0, Number.MAX_SAFE_INTEGER - ENQUEUE_TASKS);
   const hash = createHash('sha256').update(JSON.stringify([id, tenant]));
-  // The name begins with the tenant's first prefix. So reads of this tenant's receipts take turns with the reads of
-  // other tenants (Q10).
+  // Starts the name with the tenant's first prefix, so that reads of the receipt are attributed to this tenant. They
+  // then take turns with the reads of other tenants (Q10).
   return `${tenant?.[0] ?? ''}${hash.digest('base64url').slice(0, 22)}`;
 }
 
@@ -117,7 +117,10 @@ export class Receipt {
   #stored: Stored | null = null;
   readonly #entries: Entry[] = [];
   #hasNewEntries = false;
-  /** Whether the call has a task that was accepted, or refused by a full topic. Only such a call creates a row. */
+  /**
+   * Whether a task of the call was enqueued, deduplicated or refused as `topic-full`. Only then does `save` create a
+   * row for a producer that has none.
+   */
   #needsRow = false;
 
   /** @throws CacheMiss */
@@ -139,8 +142,8 @@ export class Receipt {
     if (this.#isNew(sequence)) {
       const result = enqueue();
       this.#hasNewEntries = true;
-      // Duplicates and `topic-full` refusals need a row too. Without one, a retry could enqueue those tasks instead of
-      // repeating their results.
+      // Besides new tasks, duplicates and `topic-full` refusals need a stored receipt too. By the time of a retry, the
+      // message id may be free or the topic may have room. The retry must still repeat the result, and not enqueue.
       this.#needsRow ||= result.id !== null || result.code === 'topic-full';
       this.#entries.push([sequence, checksum, outcomeOf(result)]);
       return { result, isRepeat: false };
@@ -159,7 +162,7 @@ export class Receipt {
 
   /** Replaces the stored receipt, if the call had new sequence numbers. */
   save(isStoreFull: boolean): void {
-    // Skips the write if the store is full or no row is needed, to save space (Q10).
+    // To save space (Q10), writes nothing into a full store, and creates a first row only if `#needsRow` is set.
     if (!this.#hasNewEntries || isStoreFull || (this.#row === null && !this.#needsRow)) return;
     const last = this.#entries.at(-1)![0];
     this.#state.put('producer', this.#row, {

@@ -96,8 +96,8 @@ function letterOf({ state, env }: Engine, name: string, id: string): Letter {
 }
 
 /**
- * Returns the end of the hint "enqueue it …". For a task with a message id, the hint names `onDuplicate: 'again'`,
- * because a plain enqueue could be dropped as a duplicate.
+ * Returns the words that complete the hint "enqueue it …" in an error message. For a task with a message id, they
+ * mention `onDuplicate: 'again'`, because a plain enqueue could be dropped as a duplicate.
  */
 export const anew = ({ messageId }: Pick<AnyTask, 'messageId'>): string =>
   messageId === null ? 'anew' : 'anew (under the same message id only with onDuplicate "again")';

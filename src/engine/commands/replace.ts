@@ -52,8 +52,9 @@ export function replace(
 }
 
 /**
- * Returns the due time of a task after its replacement. Null: at once, because it has no delay or has waited for
- * `maxDelayMs`. A debounce never shortens a back-off, or frequent publishes would use up all attempts within seconds.
+ * Returns the due time of a task after its replacement. A debounce never shortens a retry's back-off. Otherwise
+ * frequent publishes would use up all attempts within seconds.
+ * @returns null if the task is due at once: it has no delay, or has already waited for `maxDelayMs`
  */
 function dueAfterReplacement(message: MessageRow, known: AnyTask, task: CheckedTask, now: number): number | null {
   const current = isHeld(known) ? message.heldDueAt : known.dueAt;

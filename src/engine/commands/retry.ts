@@ -19,9 +19,9 @@ import type { Topic } from '../state/topic.ts';
 import { cancelPurged, deadLetter, move, tierIn } from '../state/transitions.ts';
 
 /**
- * How many retries an ordered topic keeps in their original rows, to preserve their order. `KNOBS.retriesInPlace`
- * applies instead if it is larger. The limit exists because each such retry takes memory (Q10). Further retries move to
- * new rows, but only tasks that were leased before the topic became ordered can exceed the limit.
+ * How many retries an ordered topic keeps in their original rows, which preserves their order. The effective limit is
+ * the larger of this and `KNOBS.retriesInPlace`. There is a limit because each such retry takes memory (Q10). Retries
+ * beyond it move to new rows. That happens only if many tasks were leased before the topic became ordered.
  */
 const ORDERED_RETRIES = TIERS * ORDERED_LEASE_TASKS;
 
@@ -50,12 +50,16 @@ export function lapse(engine: Engine, topic: Topic, row: TaskRow, now: number): 
 }
 
 /**
- * Returns the failure for a lease that has run out (a lapse). A task's first lapse is retried at once. Later lapses get
- * a back-off, or an outage that crashes workers would use up all attempts in minutes. That back-off counts from the
- * start of the lease. A time-out always gets a back-off, which counts from the end of the lease.
+ * Returns the failure for a lease that has run out. That is a time-out if the attempt has reached `maxRunMs`, and
+ * otherwise a lapse.
+ * - After a time-out, the back-off counts from the end of the lease.
+ * - After a task's first lapse, there is no back-off.
+ * - After a later lapse, the back-off counts from the start of the lease. Without it, an outage that crashes workers
+ *   would use up all attempts in minutes.
  */
 function failureOf({ settings }: Topic, row: TaskRow, now: number): Failure {
-  // Derives the due time from the row alone, so that reruns of the decision agree (see `receivedAt` in `settle.ts`).
+  // Takes the jitter from a hash of the row, not from a random number. So each rerun of the decision computes the same
+  // due time (see `receivedAt` in `settle.ts`).
   const backoff = backoffMs(row.attempt, settings, fnv1a(`${row.uid}/${row.attempt}`) / 2 ** 32);
   const waitSince = (at: number): number => Math.max(0, Math.min(at, now) + backoff - now);
   if (endsAtTimeOut(row, settings)) {
@@ -117,8 +121,9 @@ function requeue(engine: Engine, row: TaskRow, patch: Partial<TaskRow>, dueAt: n
   const { priority = row.priority } = patch;
   const byWorker = patch.leaseId !== null;
   const isCrowded = retries >= (memory.isTight || !shards.areAllLoaded ? 1 : KNOBS.retriesInPlace);
-  // Moves a retry to a new row if it lies far beyond the completion cursor. Loading a topic reads its open tasks in at
-  // most `KNOBS.openRanges` id ranges. Scattered retries would widen these ranges to include many settled tasks.
+  // A retry is scattered if the topic has many retries, and this one lies far beyond the completion cursor. It then
+  // moves to a new row. The reason: loading a topic reads its open tasks as at most `KNOBS.openRanges` id ranges.
+  // Scattered retries would widen those ranges, so that the load would read many settled tasks too.
   const isScattered =
     retries >= KNOBS.openRanges / 2 && row.id - topic.log(row.tier).completionCursor > 2 * KNOBS.retriesInPlace;
   const isLongBackoff = dueAt !== null && dueAt > now + KNOBS.backoffInPlaceMs;

@@ -51,14 +51,15 @@ interface Item<K extends Kind = Kind> {
   readonly input: Input<K>;
   readonly token: LeaseToken;
   /**
-   * When the call arrived. A retry's due time derives from this and `jitter`, so it stays the same if the engine reruns
-   * the command. The engine writes a large payload before such a rerun, under a key that contains the due time.
+   * When the call arrived. A retry's due time is computed from `receivedAt` and `jitter`, so that each rerun of the
+   * command gets the same due time. That matters because a large payload is written before the rerun, under a key that
+   * contains the due time.
    */
   readonly receivedAt: number;
   readonly jitter: number;
   /**
    * Whether the store was full when the call arrived. Always false for a report without a payload. It is checked this
-   * early, because a later check could refuse a report whose own payload has just filled the store.
+   * early so that a report is not refused because its own payload has filled the store.
    */
   readonly isStoreFull: boolean;
 }
@@ -67,7 +68,7 @@ type Results = Record<Kind, SettleItem[]>;
 
 type Terms = { readonly leaseUntil: number; readonly maxRunMs?: number };
 
-/** Applies one report to a leased task. @returns the terms of the lease if the lease goes on */
+/** Applies one report to a leased task. @returns the lease's time limits, or undefined if the report ends the lease */
 type Handler<K extends Kind> = (
   engine: Engine,
   topic: Topic,
@@ -143,8 +144,8 @@ async function settleInSteps(engine: Engine, items: readonly Item[], results: Re
 }
 
 /**
- * The size of the row that a report rewrites. Even an extension rewrites the whole row. An uncached row counts with an
- * upper bound. 0: the row is small, or its topic is not resident.
+ * Returns the size of the task row that a report rewrites. Even an `extend` rewrites the whole row. For an uncached
+ * row, returns an upper bound. Returns 0 if the row is small, or its topic is not resident.
  */
 function largeRowBytesOf({ state }: Engine, { token: { place } }: Item): number {
   const limit = largeBytesOf(state.topics, place);
@@ -152,13 +153,17 @@ function largeRowBytesOf({ state }: Engine, { token: { place } }: Item): number 
   return row ? stepBytes(row) : limit;
 }
 
-/** Reports count as long work if their large rows exceed this fraction of a step's limit. */
+/** A call counts as long work if the large rows that it rewrites exceed this fraction of a step's byte limit. */
 const LONG_WORK_OF_STEP = 1 / 8;
 
-/** Whether the reports rewrite enough to count as long work. A small call can extend many large tasks (Q10). */
+/**
+ * Whether the reports rewrite so many bytes that the call counts as long work (Q10). Even a small request can do so, by
+ * extending the leases of many large tasks.
+ */
 function rewritesMuch(engine: Engine, items: readonly Item[]): boolean {
   let bytes = 0;
-  // Stops at the limit, because measuring a large row takes milliseconds, and a call can name it a thousand times.
+  // Returns as soon as the sum exceeds the limit. Measuring a large row takes milliseconds, and a call can name the
+  // same row a thousand times.
   for (const item of items) {
     bytes += largeRowBytesOf(engine, item);
     if (bytes > engine.steps.bytes * LONG_WORK_OF_STEP) return true;
@@ -173,7 +178,8 @@ function rewritesMuch(engine: Engine, items: readonly Item[]): boolean {
  * Otherwise one bad row would fail all acks of the call, and finished tasks would run again.
  *
  * If a topic has changed its owner between two steps, refuses the remaining reports with `not-owner`. Throwing would
- * make the cluster repeat the applied reports too. Those would get `lease-lost` if their tasks were leased again.
+ * make the cluster repeat the whole call. A report that has already succeeded could then get `lease-lost`, if its task
+ * has been leased again.
  * @throws `error` if no report of the call could be applied. QueueError `outcome-unknown` if a later commit has failed
  */
 async function settleApart(engine: Engine, items: readonly Item[], results: Results, error: unknown): Promise<void> {
@@ -208,7 +214,10 @@ const isUnreadable = (error: unknown): boolean =>
  */
 const HISTORY_SHARE = 1 / 400;
 
-/** The rows that a report usually changes, at most: its task, a new task, its messages and its result. */
+/**
+ * The usual maximum of rows that one report changes: its task, the task's new row after a move, its message rows and
+ * its result.
+ */
 const ROWS_PER_REPORT = 5;
 
 /**
@@ -237,7 +246,8 @@ function settleStep(engine: Engine, items: readonly Item[], maxItems: number) {
     isFull ||= state.changedRows.length > at * ROWS_PER_REPORT + KNOBS.stepRows;
     if (isFull) return [];
     const answer = settleOne(engine, item, now);
-    // `keepOrder` needs to act only once for each lease call and topic, because it releases all later tasks at once.
+    // Remembers in `keptInOrder` each lease call and topic for which `keepOrder` has released the later tasks. It
+    // releases all of them at once, so further refusals there need nothing more.
     const lease = answer.ok ? null : `${item.token.leaseId}\n${item.token.place.topic}`;
     if (lease !== null && !keptInOrder.has(lease) && keepOrder(engine, sorted, at, now)) keptInOrder.add(lease);
     return answer;
@@ -246,9 +256,9 @@ function settleStep(engine: Engine, items: readonly Item[], maxItems: number) {
 }
 
 /**
- * Keeps an ordered topic in order after a refused report. The refused task may still be leased, and run again. An ack
- * later in `items` could then complete a later task of the same lease call first. To prevent that, releases those later
- * tasks.
+ * Keeps an ordered topic in order after a refused report. Example: a worker has leased tasks A and B in one call, and
+ * acks both. The ack of A is refused, so A stays leased and will run again. The ack of B would complete B before A. To
+ * prevent that, this function releases B.
  * @returns whether it has called `releaseFollowers`
  */
 function keepOrder(engine: Engine, items: readonly Item[], refusedAt: number, now: number): boolean {
@@ -286,8 +296,8 @@ function taskBytesOf(state: State, { kind, token: { place } }: Item, counted: Se
 }
 
 /**
- * Sorts the reports for ordered topics by the order of their tasks. A nack then releases the later tasks before their
- * acks are applied, so no task is completed ahead of a failed earlier one.
+ * Sorts the reports for ordered topics by the order of their tasks. Example: a call nacks task A and acks the later
+ * task B. The nack then comes first and releases B, so B is not completed ahead of A.
  */
 function inTopicOrder(state: State, items: readonly Item[]): readonly Item[] {
   const isOrdered = ({ token }: Item): boolean => state.topic(token.place.topic).settings.ordered;
@@ -330,8 +340,9 @@ function settleOne(engine: Engine, item: Item, now: number): SettleItem {
  * Whether a report on an ended lease has already taken effect, such as a second ack for a `done` task. Such a report
  * succeeds, so a worker can safely repeat it.
  *
- * If the server has released the task itself (`releaseFollowers`), a plain nack or release counts as applied. A report
- * with `payload`, `priority`, `delayMs` or `dead` does not, because the server has not made that change.
+ * The server may have released the task itself (`releaseFollowers`). A plain nack or release then counts as applied.
+ * But a report that asks for more (`payload`, `priority`, `delayMs` or `dead`) fails, because the server has made no
+ * such change.
  */
 function isApplied({ kind, input }: Item, row: TaskRow): boolean {
   if (row.status === 'done') return kind === 'ack';

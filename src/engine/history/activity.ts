@@ -1,10 +1,10 @@
 /**
- * Activity counts this server's events of the last minute, by scope (topic or prefix) and by worker, in intervals of
- * ten seconds. `services/history-recorder.ts` collects it from all servers.
+ * `Activity` counts this server's events of the last minute, in intervals of ten seconds. It counts by worker, and by
+ * scope (a topic or a prefix). `services/history-recorder.ts` collects these counts from all servers.
  *
  * An interval tracks a limited number of scopes (Q10). It begins with the busiest scopes of the previous interval, and
- * adds each new scope at its first event. When it is full, it evicts the quietest of the new scopes. So a topic that
- * suddenly gets busy is tracked even among many small ones. Scopes that have a chart are never evicted.
+ * adds each new scope at its first event. A full interval makes room by evicting the quietest of the added scopes. So a
+ * topic that suddenly gets busy is tracked even among many small ones. Scopes that have a chart are never evicted.
  */
 import type { RecentEvents, WorkerInfo } from '../../api/queue.ts';
 import { DEAD_TIER } from '../../core/bounds.ts';
@@ -19,9 +19,12 @@ export const INTERVAL_MS = 10_000;
 export const KEPT_MS = 60_000;
 /** An interval that began less than this long ago overlaps the last minute. */
 const OVERLAPPING_MS = KEPT_MS + INTERVAL_MS;
-/** The maximum number of topics, of prefixes and of workers in an interval. */
+/** An interval tracks at most this many topics, this many prefixes, and this many workers. */
 const TRACKED = 1_000;
-/** How many of its busiest topics an interval reports and passes on to the next one. The same holds for prefixes. */
+/**
+ * An interval reports its `REPORTED` busiest topics, and as many prefixes. The next interval tracks these topics and
+ * prefixes from its start.
+ */
 const REPORTED = 100;
 export const TOPICS_OF_WORKER = 5;
 
@@ -49,14 +52,19 @@ export class Activity {
   readonly #reportedRuns = new WeakMap<TaskRow, number>();
 
   /**
-   * Records the handler's run time that a worker reports. Call it before the lease ends. The lease can be much longer
-   * than the run, because a prefetched task waits in the worker's buffer.
+   * Records how long a worker's handler ran, as reported by the worker. Call it before the lease ends. Without a
+   * report, the lease's duration counts as the run time. That can be far too long, because a prefetched task waits in
+   * the worker's buffer.
    */
   reportRun(leased: TaskRow, ms: number): void {
     this.#reportedRuns.set(leased, ms);
   }
 
-  /** Counts the change of a task. @param before null: the row is new @param by -1 rolls the count back */
+  /**
+   * Counts the change of a task.
+   * @param before null if the row is new
+   * @param by 1 to count the change, -1 to undo it in a rollback
+   */
   count(topic: Topic, before: TaskRow | null, after: Task, by: 1 | -1): void {
     const change = changeOf(before, after);
     if (change === null) return;
@@ -76,9 +84,9 @@ export class Activity {
   }
 
   /**
-   * The events of the intervals that have ended.
-   * @param charted the topics and prefixes that have a chart. Their events are reported even if they are not among the
-   * busiest. Their counters are exempt from eviction until the next call replaces this list
+   * Returns the events of the intervals that have ended.
+   * @param charted the topics and prefixes that have a chart. The answer includes them even if they are not among the
+   * busiest. Until the next call, `evictQuietest` also spares their counters
    */
   recentEvents(now: number, charted: readonly string[]): RecentEvents {
     this.#charted = new Set(charted);
@@ -139,8 +147,9 @@ export class Activity {
 
   #intervalAt(time: number): Interval {
     const last = this.#intervals.at(-1);
-    // Counts a late event, such as one from a slow call, in the latest interval. But a `time` that is `KEPT_MS` or more
-    // behind means that the clock was set back. A new interval then starts at that time.
+    // If the interval of `time` is already reported, moves the event forward to `#reportedUntil`. That happens after a
+    // slow call, for example. The exception is a `time` that is `KEPT_MS` or more behind: the clock was set back, so a
+    // new interval starts at `time`.
     const now = time > this.#reportedUntil - KEPT_MS ? Math.max(time, this.#reportedUntil) : time;
     if (last !== undefined && now < last.at + INTERVAL_MS && now > last.at - KEPT_MS) return last;
     const next: Interval = {

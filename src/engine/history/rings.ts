@@ -8,7 +8,7 @@ import { parseStored } from '../../core/json.ts';
 import type { HistoryRow, KeyOf } from '../../storage/tables.ts';
 import { INTERVAL_MS } from './activity.ts';
 
-/** The hourly rows that count as yesterday: from 47 to 24 hours before the current hour, inclusive. */
+/** "Yesterday" means the hourly rows from 47 to 24 hours before the current hour, inclusive. */
 export const YESTERDAY = { from: 47, to: 24 } as const;
 
 /** The history recorder writes a row at least this often, even if the queue is idle. A longer gap is an outage. */
@@ -18,7 +18,8 @@ export const HEARTBEAT_MS = 300_000;
 export const TREND_MS = 7_200_000;
 
 /**
- * A chart shows `steps` time intervals of `stepMs` each. Its ring also keeps `olderMs` of earlier rows, which includes:
+ * A chart shows `steps` time intervals of `stepMs` each. The chart's ring also keeps the rows of the `olderMs` before
+ * the first interval, for two reasons:
  * - `HEARTBEAT_MS`: most idle intervals have no row, so a chart's first interval may need the counts of an earlier row.
  * - `TREND_MS`: a trend compares the last two hours with the same hours yesterday, which began 26 hours ago.
  */
@@ -48,7 +49,10 @@ export interface Sample extends ScopeEvents {
   readonly followsOutage?: true;
 }
 
-/** Parses the samples of a row. A damaged row has none, so that it cannot stop the charts or the history recorder. */
+/**
+ * Parses the samples of a row. For a damaged row, returns no samples instead of throwing. Otherwise one bad row would
+ * stop the charts and the history recorder.
+ */
 export function samplesOf({ value }: HistoryRow): readonly Sample[] {
   const samples = parseStored(value);
   return Array.isArray(samples) ? samples.filter((sample) => sample?.counts) : [];

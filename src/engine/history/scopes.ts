@@ -7,7 +7,8 @@ import { addHistograms, totalMs } from '../../core/histogram.ts';
 import { isPrefix } from '../../core/names.ts';
 
 /**
- * A history row records this many of today's busiest topics, and as many of yesterday's. The same holds for prefixes.
+ * A history row records the `RECORDED` busiest topics of today, and the `RECORDED` busiest of yesterday. It selects
+ * prefixes in the same way.
  */
 export const RECORDED = 20;
 
@@ -29,8 +30,8 @@ export const countEvents = ({ enqueued, completed, failed, deadLettered, expired
 export const attemptsOf = ({ completed, failed }: ScopeEvents): number => completed + failed;
 
 /**
- * Scores how busy a topic or prefix is: its throughput plus its run time in seconds. By throughput alone, a topic that
- * gets slow could drop out of the history.
+ * Scores how busy a topic or prefix is: its throughput, plus its total run time in seconds. Without the run time, a
+ * topic that gets slow would finish fewer tasks, score lower, and could drop out of the history.
  */
 export const loadOf = (events: ScopeEvents): number =>
   Math.max(events.enqueued, attemptsOf(events)) + totalMs(events.run) / 1_000;
@@ -55,8 +56,11 @@ export function sumByScope<E extends ScopeEvents>(all: readonly E[]): readonly E
 }
 
 /**
- * Returns the `limit` topics with the highest weight, and up to `limit` prefixes. Prefixes with fewer slashes go first,
- * and the weight breaks ties. But quiet prefixes, with a weight below 1, come after all others.
+ * Selects up to `limit` topics, and up to `limit` prefixes. Topics rank by weight alone. Prefixes rank by three
+ * criteria, in this order:
+ * 1. a weight of at least 1, so that quiet prefixes come last
+ * 2. fewer slashes
+ * 3. higher weight
  */
 export function busiest<T extends { readonly scope: string }>(
   all: Iterable<T>,

@@ -5,7 +5,10 @@ import { attemptsOf } from './scopes.ts';
 
 /** A duration counts as slower only if it has grown both by `factor` and by `ms`. A smaller rise is noise. */
 const SLOWER = { factor: 1.5, ms: 50 };
-/** Replaces `SLOWER` for samples smaller than `attempts`, because their percentiles vary more. */
+/**
+ * Stricter thresholds that replace `SLOWER` if the recent sample has fewer than `FEW.attempts` attempts. The
+ * percentiles of such a small sample vary more by chance.
+ */
 const FEW = { attempts: 10, factor: 3, ms: 1_000 };
 /** The width of a confidence interval on each side, in standard deviations. */
 const DEVIATIONS = 3;
@@ -23,9 +26,9 @@ export interface Comparison {
 
 /**
  * Returns at most one slowdown of the run time, and one of the waiting time.
- * @param latest a small sample of the newest attempts. It shows a large slowdown early
- * @param longer a larger sample, which can show that only some tasks are slow. Its slowdown is ignored if `latest` is
- * clearly fast, because the topic or prefix has then recovered
+ * @param latest a small sample of the newest attempts. It reveals a large slowdown early
+ * @param longer a larger sample, which reveals a slowdown of only some tasks. A slowdown in `longer` is ignored if the
+ * attempts in `latest` are clearly fast again
  */
 export function slowdownsOf(latest: Comparison, longer: Comparison): readonly Slowdown[] {
   return (['runMs', 'waitMs'] as const).flatMap((measure) => {
@@ -38,8 +41,9 @@ export function slowdownsOf(latest: Comparison, longer: Comparison): readonly Sl
         const above = (ms: number): number => Math.max(least.factor * ms, ms + least.ms);
         const slowMs = above(before.ms);
         const isSlow = Math.min(now.atLeast, estimate(latest.recent[name], rank)?.atMost ?? 0) >= slowMs;
-        // Rules out chance in either of two ways: today's confidence interval lies well above yesterday's, or the
-        // z-test is significant. The z-test is needed because one outlier yesterday can make `before.atMost` huge.
+        // Reports the slowdown only if one of two tests rules out chance: today's confidence interval lies well above
+        // yesterday's, or the z-test is significant. The first test alone would miss slowdowns, because one outlier
+        // yesterday can make `before.atMost` huge.
         if (isSlow && (now.atLeast >= above(before.atMost) || zScore(recent[name], yesterday[name], slowMs) >= Z_SCORE))
           return { measure, percentile: rank, recentMs: now.ms, yesterdayMs: before.ms };
       }

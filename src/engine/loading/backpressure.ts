@@ -53,7 +53,7 @@ export class Backpressure {
 
   /**
    * Waits until the backpressure ends, or the call has had one turn for each topic that it still misses. The call must
-   * hold no pin, which would keep topics from being evicted.
+   * not hold a cache pin, because a pin would keep topics from being evicted.
    * @throws QueueError `busy` if the memory stays overfull; the errors of a commit
    */
   async untilRoomFor(miss: CacheMiss): Promise<void> {
@@ -62,10 +62,12 @@ export class Backpressure {
     const topics = [...new Set(miss.topicRequests.map(({ topic }) => topic))];
     for (let turns = 0; this.#isOn; turns++) {
       const missing = topics.filter((name) => !state.topics.has(name));
-      // Admits no topic above the hard limit. The memory reaches it if the services make no progress.
+      // Each turn admits one topic, unless memory use is above the hard limit (`isOverfull`). That happens if the
+      // services make no progress.
       if (missing.length <= (memory.isOverfull() ? 0 : turns)) return;
       await this.#turns.run(missing[0]!, () => this.#takeTurn(deadline));
-      // Resumes the waiting calls one by one. Together they would stall the server, and overfill the memory further.
+      // Resumes the waiting calls one by one. If all resumed at once, they would stall the server, and overfill the
+      // memory further.
       await steps.turn(missing[0]);
     }
   }

@@ -48,7 +48,10 @@ export function quarantineDamaged(state: State, error: unknown): boolean {
   return topics.some(({ damage }) => damage !== null);
 }
 
-/** Quarantines the topics whose checkpoints are outdated. Otherwise each of their new tasks would fail a commit. */
+/**
+ * Quarantines the topics whose checkpoint is outdated: a stored task already has the checkpoint's next id. Otherwise
+ * each new task of such a topic would get a taken id, and fail its commit.
+ */
 export function quarantineOutdated(state: State, { topics }: TaskIdsTakenError): void {
   for (const name of topics) {
     const topic = state.topics.get(name);

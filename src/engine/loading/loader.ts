@@ -117,7 +117,7 @@ export interface LoadedOpenTasks {
   readonly leased: readonly TaskRow[];
   /** Whether a task below the scan cursor was never leased. Only damage causes that. */
   readonly hasSkippedTask: boolean;
-  /** Whether the task below `nextId` is missing, which only damage causes. See `mayEndEarly`. */
+  /** Whether the log's last task (`nextId - 1`) is missing. Only damage causes that. See `mayEndEarly`. */
   readonly lacksLastTask: boolean;
 }
 
@@ -179,7 +179,8 @@ export class Loader {
     const topics = requests.filter((request) => 'topic' in request);
     const others = mergedByTable(requests).map((request) => this.#load(request, loaded));
     await Promise.all(topics.length === 0 ? others : [this.#loadRequested(topics), ...others]);
-    // Calls that share a load resume together, and their decisions would stall the server (Q10).
+    // Yields after a shared load. All calls that share it resume at once, and running their decisions without a break
+    // would stall the server (Q10).
     if (isShared) await this.yieldIfTurnIsLong(topicOf(requests));
     return loaded.bytes;
   }
@@ -230,8 +231,8 @@ export class Loader {
    * Returns one page of keys of a topic's delayed tasks, as many as one step handles. `next` is the start of the
    * following page, or null at the end.
    *
-   * It also caches the rows, unless they are large. With large rows, the pages of many topics would evict each other
-   * before their steps run. So the step that needs large rows loads them itself, within the read budget.
+   * It also caches the rows, unless they are large. If it cached large rows, the pages of many topics would evict each
+   * other before their steps run. Instead, each step loads its large rows itself, within the read budget.
    */
   async readDelayedKeys(log: Log, from: KeyOf<'delayed'>) {
     const { store, state, steps } = this.#context;
@@ -269,9 +270,9 @@ export class Loader {
   }
 
   /**
-   * Whether a request waits for another call's read or write, which thousands of calls may share. Such a request may
-   * have to yield after its load. While no tenant is active, only a slow load counts as shared, because yielding could
-   * reorder the calls of an embedded publisher.
+   * Whether a request waits for another call's read or write, which thousands of calls may share. `load` may yield
+   * after such a request. If no tenant is active, only a slow load counts as shared, because yielding could reorder
+   * the calls of a publisher that embeds the queue in its own process.
    */
   #isShared(request: LoadRequest): boolean {
     if (this.awaitsSlowLoad(request)) return true;
@@ -391,8 +392,8 @@ export class Loader {
    * Runs `read` with the cache pinned, and passes the result to `adopt`. If this server has handed over shards
    * meanwhile, it discards the result, because the new owner may have changed the rows. It also discards the result if
    * the cache has ended the pin early (`Pin.isBroken`).
-   * @param keys the rows to read, or their topics. Ownership is checked here, because a shard may have moved since the
-   *   caller's last `await`. A row cached after that would be stale when the shard returns
+   * @param keys the rows to read, or their topics. This method checks that the server still owns them, because a shard
+   *   may have moved during the caller's last `await`. A cached row of that shard would be stale when the shard returns
    * @throws QueueError `not-owner`
    */
   async #read<T>(
@@ -424,8 +425,9 @@ export class Loader {
   }
 
   /**
-   * Like `#transfer`, for a page of long work. A local store blocks the event loop while it reads, and thousands of
-   * logs can begin their reads together. So once the loop's turn is long, each further read waits for a step (Q10).
+   * Runs the read of one page of tasks. On a remote store, it is the same as `#transfer`. A local store blocks the
+   * event loop while it reads, and thousands of logs can begin their reads together. So if the loop has been blocked
+   * for too long, the read first waits for a turn in the step scheduler (Q10).
    */
   #readPage<T>(topic: string, bytes: number, read: () => Promise<T>): Promise<T> {
     if (isRemote(this.#context.store)) return this.#transfer(topic, bytes, read);
@@ -506,7 +508,11 @@ export class Loader {
     return load;
   }
 
-  /** @returns false if there is no memory for another slow load. One call can start a thousand (Q10) */
+  /**
+   * Continues a topic's load in the background. Each such load reserves memory, because one call can start a thousand
+   * of them (Q10).
+   * @returns false if there is no memory for another slow load
+   */
   #startSlowLoad(load: LoadingTopic): boolean {
     const release = this.budget.pendingLoads.tryReserve(load.topic.name, LOADING_TOPIC_BYTES);
     if (release !== null) this.slowLoads.start(load.topic.name, this.#loadSlowly(load).finally(release));
@@ -562,7 +568,8 @@ export class Loader {
 
   /**
    * Reads the prefix rows of topics, without making the prefixes resident. A resident prefix is evicted only together
-   * with its last topic, so it would stay in memory for ever if its topics failed to load.
+   * with its last topic. So if this method made a prefix resident, and its topics then failed to load, the prefix would
+   * stay in memory for ever.
    * @returns a lookup for the row of a prefix that is not resident. It returns null if there is no such row
    */
   async #readPrefixes(names: readonly string[]): Promise<RowOfPrefix> {
@@ -577,8 +584,8 @@ export class Loader {
     }
     const rows = absent.size === 0 ? [] : await this.#readInSteps([...absent.values()]);
     const stored = new Map(rows.filter((row) => row !== null).map((row) => [idOf(row), row]));
-    // A prefix in `resident` may have been evicted during the read, but its values are still current. If it had
-    // changed, the cache pin would have prevented its eviction.
+    // A prefix in `resident` may have been evicted during the read. Its values are still current then: `#read` holds a
+    // cache pin meanwhile, so only an unchanged prefix can be evicted.
     return (key) => resident.get(idOf(key))?.toRow() ?? stored.get(idOf(key)) ?? null;
   }
 
@@ -671,8 +678,8 @@ function* openPagesOf(log: CheckpointRow): Generator<IdRange> {
 }
 
 /**
- * Whether a load must read tasks of a log. False if damage has left the cursors out of order, because the read could
- * then be endless.
+ * Whether loading a topic must read tasks of this log: to find its open tasks, or to check that its last task exists.
+ * False if damage has left the cursors out of order, because the read could then be endless.
  */
 const needsTaskReads = (log: CheckpointRow): boolean =>
   (log.completionCursor < log.scanCursor || mayEndEarly(log)) && areCursorsInOrder(log);

@@ -5,7 +5,7 @@
 import { type Change, PartitionUnavailableError, type Store } from '../../storage/store.ts';
 import type { TaskRow } from '../../storage/tables.ts';
 
-/** The rows of these topics cannot be read now. Those of the other topics in the same read were loaded. */
+/** Names the topics whose rows cannot be read now. The other topics of the same read were loaded. */
 export class TopicsUnavailableError extends PartitionUnavailableError {
   readonly topics: ReadonlySet<string>;
 
@@ -67,8 +67,8 @@ export async function loadIsolated<T>(
 
 /**
  * Waits for all loads, also if some fail.
- * @throws one TopicsUnavailableError for all unavailable topics, so that the caller need not find them one time-out
- * after the other. Any other error takes precedence
+ * @throws one TopicsUnavailableError for all unavailable topics, so that the caller need not wait for a separate
+ * time-out to find each topic. Any other error takes precedence
  */
 export async function allLoaded(loads: readonly Promise<unknown>[]): Promise<void> {
   const errors: TopicsUnavailableError[] = [];

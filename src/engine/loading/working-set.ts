@@ -14,8 +14,8 @@ import type { Pin, RowCache } from '../state/row-cache.ts';
 import type { Loader } from './loader.ts';
 
 /**
- * How often a call may reload its rows after a broken pin (`Pin.isBroken`) before it fails. The limit is lower if the
- * call must reload several topics at once, because then it probably names more topics than fit into memory.
+ * How often a call may reload its rows after a broken pin (`Pin.isBroken`) before it fails. A call that must reload
+ * several topics at once has the lower limit, because it probably names more topics than fit into memory.
  */
 const MAX_BROKEN_PINS = { severalTopics: 2, otherwise: 20 };
 const DOES_NOT_FIT =
@@ -32,7 +32,10 @@ export class WorkingSet {
   /** The bytes of large rows that were loaded since the last wait for memory. */
   #loadedBytes = 0;
   #hasLoadedSlowly = false;
-  /** Whether the call has given up its pin after a slow load. If the topic is then evicted, that load must repeat. */
+  /**
+   * Whether the call has given up its cache pin after a slow load. The topic may then be evicted, and the call would
+   * have to repeat that load.
+   */
   #mayRepeatSlowLoad = false;
 
   /** @param maxBytes the maximum bytes of large rows to load */
@@ -84,8 +87,9 @@ export class WorkingSet {
   }
 
   /**
-   * Releases the reservation before a wait for a slow load, or for another call's write of large content. Other calls
-   * may need the memory. A call keeps its reservation during its own write, because the write holds the loaded rows.
+   * Releases the call's memory reservation before a long wait, so that other calls can use the memory. A wait is long
+   * if it is for a slow load, or for another call's write of large content. During its own write, a call keeps the
+   * reservation, because that write holds the loaded rows in memory.
    *
    * A call that must repeat a slow load keeps its reservation too. Otherwise it could livelock: it would lose the topic
    * while it waits for memory, and lose the memory while it waits for the topic.

@@ -48,14 +48,16 @@ export async function* activeEntries(
     from = inRange[KNOBS.indexPageTopics]?.topic ?? next;
     if (!from?.startsWith(begin)) return;
     await topicScan.pause(begin);
-    // Aborts the listing on shutdown. It can take hours, and the server keeps its shards until all calls have ended.
+    // Aborts the listing on shutdown. A listing can take hours, and the server keeps its shards until all calls have
+    // ended.
     if (engine.scheduler.waiters.isStopped) throw new QueueError('shutting-down');
   }
 }
 
 /**
- * Reads one page of the given lanes, but skips those that the shard has never used. If the shard begins to use a lane
- * during the read, the read is repeated: a topic that has moved to that lane would be missing.
+ * Reads one page of the given lanes of the active index. It skips the lanes that the shard has never used. If the shard
+ * begins to use another of the given lanes during the read, it reads the page again with that lane too. Otherwise the
+ * page would lack a topic that has just moved to that lane.
  */
 async function readUsedLanes(
   { store, state }: ParkingContext,

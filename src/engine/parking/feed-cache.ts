@@ -22,15 +22,16 @@ import type { Feed } from './prefix-feed.ts';
 /** The maximum number of feeds that read at the same time: in all, and for one API key. */
 const CONCURRENT_STEPS = { all: 4, ofKey: 2 };
 /**
- * The memory for the topic names that feeds hold. One name takes at most `bytes`. All feeds together may take `share`
- * of the budget for resident topics.
+ * The memory for the topic names that feeds hold:
+ * - `bytes`: the most memory that one name takes.
+ * - `share`: the limit for the names of all feeds together, as a share of the budget for resident topics.
  */
 const NAMES = { bytes: 660, share: 1 / 4 };
 /** The estimated memory of a feed without names: a fixed part, and the position of its scan in each shard. */
 const EMPTY_FEED_BYTES = { base: 1_500, shard: 100 };
 /** The most feeds in the cache, however large the heap is. A handover or a change of settings visits them all. */
 const MAX_FEEDS = 20_000;
-/** The share of the cache that the feeds of searching calls may fill: in all, and for one API key. */
+/** The share of the cache that pinned feeds may fill: in all, and for one API key. */
 const PINNED_SHARE = { all: 1 / 2, ofKey: 1 / 4 };
 
 /** The part of the cache that belongs to one API key, or to the calls without a key. */
@@ -57,7 +58,10 @@ interface Entry extends Linked<Entry> {
   size: number;
   /** When the feed was last used, as a value of `#uses`. */
   usedAt: number;
-  /** The feed refers to its pin, and not the reverse, so that a call keeps no evicted feed in memory. */
+  /**
+   * The pin of the lease call that has protected this feed from eviction. The pin has no reference back to its feeds,
+   * so a call does not keep an evicted feed in memory.
+   */
   pin: { isActive: boolean } | null;
   isPausing: boolean;
 }
@@ -67,19 +71,22 @@ export class FeedCache {
   /** An evicted feed keeps its entry, because it may still be reading. */
   readonly #entries = new WeakMap<Feed, Entry>();
   readonly #byPrefix = new PrefixIndex<Feed>();
-  /** The feeds removed from `#byPrefix` until their index read ends, so that topic changes skip them. */
+  /** The feeds that `of` has taken out of `#byPrefix` during their index read. They return when that read ends. */
   readonly #detached = new Set<Feed>();
   readonly #byKey = new Map<string | undefined, KeyShare>();
-  /** The feeds that are not reading, the least recently used first. `checkRoom` limits the number of the others. */
+  /**
+   * The feeds that are not reading the index, the least recently used first. Only these feeds count towards `#size`.
+   * `checkRoom` limits the number of the other feeds.
+   */
   readonly #order = new LinkedList<Entry>();
   /** The total size of the feeds in `#order`, in topic names. */
   #size = 0;
   /** The API key that most recently held more than half of the cache. */
   #largest: KeyShare | null = null;
   #uses = 0;
-  /** The feeds that searching calls have pinned, by the API key of the call. */
+  /** The number of feeds that lease calls have pinned, by the API key of the call. */
   readonly #pinned = new CountsByKey();
-  /** The feeds that pause between two reads, evicted ones too. */
+  /** The number of feeds that pause between two index reads, by API key. It includes evicted feeds. */
   readonly #pausing = new CountsByKey();
   readonly #steps = new Semaphore(CONCURRENT_STEPS.all);
   /** The capacity, in topic names. Names need their own budget, because a feed keeps the names of evicted topics. */
@@ -100,8 +107,9 @@ export class FeedCache {
 
   /**
    * Returns the feeds whose prefix matches a topic. Each change of the topic may have to update all of them. To bound
-   * that work, this method evicts feeds if there are more than `KNOBS.feedsPerTopic` (Q10). A feed with a running or
-   * queued read is detached instead, because calls need its result.
+   * that work, this method evicts feeds if there are more than `KNOBS.feedsPerTopic` (Q10). If such a feed has a
+   * running or queued index read, calls need the result. So the feed stays cached, and is only detached: this method
+   * omits it until the read ends.
    */
   of(topic: string): readonly Feed[] {
     const feeds = [...this.#byPrefix.of(topic)];
@@ -123,7 +131,8 @@ export class FeedCache {
   }
 
   /**
-   * Pins the feeds of a call, unless other calls have used up the share for pins.
+   * Pins the feeds of a lease call, so that eviction takes them last. It pins none if other calls have already used up
+   * `PINNED_SHARE`.
    * @param key the id of the caller's API key
    * @returns a function that ends the pin. Call it once
    */
@@ -177,7 +186,10 @@ export class FeedCache {
     return this.#entries.get(feed)!.isPausing;
   }
 
-  /** Counts a feed for `checkRoom` until its pause between two reads ends. The pause keeps the feed in memory. */
+  /**
+   * Waits for a feed's pause between two index reads. Meanwhile the feed counts towards the limit in `checkRoom`,
+   * because even eviction cannot free a pausing feed.
+   */
   async whilePausing(feed: Feed, pause: Promise<unknown>): Promise<void> {
     const entry = this.#entries.get(feed)!;
     entry.isPausing = true;
@@ -188,7 +200,7 @@ export class FeedCache {
   }
 
   /**
-   * Refuses a caller if too many feeds wait to read the index, or pause. Eviction cannot free these feeds, so they would
+   * Refuses a caller if too many feeds wait to read the index, or pause. Eviction cannot free them, so they would
    * overfill the memory. With an API key, only that key's feeds count. Without a key, all feeds count.
    * @throws QueueError `busy`
    */

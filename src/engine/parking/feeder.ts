@@ -33,7 +33,10 @@ const RETRY_MS = 500;
 /** How long a feed keeps searching after the last call that needed it, so that the caller's next call finds a topic. */
 const KEEP_READING_MS = 500;
 
-/** The most feeds that may pause before they read ahead, as a share of `KNOBS.selections`. */
+/**
+ * Limits read-ahead, which is reading the index while no lease call waits. A feed does not read ahead if
+ * `KNOBS.selections * READ_AHEAD_SHARE` feeds are already pausing between two reads.
+ */
 const READ_AHEAD_SHARE = 1 / 4;
 
 type ReadyLog = Pick<Log, 'tier' | 'ready' | 'purgedReady' | 'lane'>;
@@ -53,8 +56,9 @@ export class Feeder {
   });
   #turns = 0;
   /**
-   * The feeds that are reading the index, or pausing after a read. `strandedWaiter` checks them. The entries are
-   * wrapper objects, because a feed's next read can begin before its previous entry is removed.
+   * The feeds that are reading the index, or pausing after a read. `strandedWaiter` checks them. Each read adds its own
+   * wrapper object, because a feed can be in the set twice: its next read can begin before the previous entry is
+   * removed.
    */
   readonly #searches = new Set<{ readonly feed: Feed }>();
   readonly retryTimer: TimerQueue<'all'>;
@@ -80,7 +84,7 @@ export class Feeder {
   /**
    * Starts an index read for each feed of a request that has too few topics queued in `Feed.line`. Call `checkRoom`
    * first, each time a call begins or wakes up.
-   * @returns a promise for the reads of the feeds that have no topic queued. Null: there is no such read
+   * @returns a promise that waits only for the reads of feeds with an empty queue. Null: no such feed is reading
    */
   fill(request: Request): Promise<unknown> | null {
     const steps: Promise<void>[] = [];
@@ -141,8 +145,9 @@ export class Feeder {
     const feeds = shards.areAllLoaded ? [] : this.#feedsOfTiers(selection);
     if (feeds.length === 0) return named.length === 0 ? ready : [...ready, ...named].sort(byLastLease).slice(0, count);
     const inLine = this.#frontOfLines(feeds, selection, count);
-    // A counter of calls decides whether parked or ready topics come first. Prefetching calls are counted apart.
-    // Otherwise a worker that prefetches with every second call would get the same order in all its other calls.
+    // A counter of calls decides whether parked or ready topics come first. Calls that only prefetch have their own
+    // counter. With one counter, a worker that alternates between normal and prefetching calls would get the same order
+    // in every normal call.
     const kind = isPrefetchOnly(selection) ? 'ahead' : '';
     const name = [kind, ...feeds.map((feed) => feed.name), ...(selection.names ?? [])].join('\n');
     // A new counter starts at random. A worker may get a new counter with each call, because its topics change or other
@@ -203,8 +208,8 @@ export class Feeder {
   }
 
   /**
-   * Records that a topic has used some round-robin turns, both in the feeds' queues and among the ready topics. Call it
-   * inside the decision.
+   * Records that a topic has used some round-robin turns. It updates both the feeds' queues and the ready topics. Call
+   * it inside the decision.
    */
   countTurns(selection: Selection, topic: Topic, turns: number): void {
     const { state, scheduler, shards } = this.#engine;
@@ -221,13 +226,14 @@ export class Feeder {
   }
 
   /**
-   * Decides whether to unpark a leasable topic at once, before a feed reaches it. The topic must be unlikely to
-   * overtake many parked topics, so one of its feeds must meet one of these conditions:
+   * Decides whether to unpark a leasable topic at once, before a feed reaches it. The topic must not overtake many
+   * other parked topics. So one of these conditions must hold for a feed that matches the topic:
    * - Lease calls have found too few ready topics (`Feed.room`).
-   * - The last index read has found nothing, or the last round only few parked topics (`Feed.isOneOfFew`).
-   * - All parked topics of the shard have been found.
+   * - The feed's last index read has found no leasable topic.
+   * - The feed's previous and current scans of the shard have both found few parked topics (`Feed.isOneOfFew`).
+   * - The feed has found all its parked topics in the shard.
    *
-   * If the topic has left a feed's queue with unused turns, it rejoins that queue. That feed then cannot unpark it.
+   * If the topic has left a feed's queue with unused turns, it rejoins that queue instead, and that feed is not asked.
    */
   admits(topic: Topic): boolean {
     const feeds = this.#feedsMissing(topic).filter((feed) => !feed.rejoin(topic));
@@ -274,8 +280,8 @@ export class Feeder {
   hasPassedOver(topic: string, log: ReadyLog, shard: number): boolean {
     const lane = this.#searchedLaneOf(topic, log);
     if (lane === null) return false;
-    // Feeds do not search the shards in `shards.loaded`, because all active topics of those shards should be resident
-    // and unparked. So no feed will find a parked log there.
+    // Feeds skip the shards in `shards.loaded`, where no topic should be parked. So for such a shard, the search counts
+    // as finished.
     if (this.#engine.shards.loaded.has(shard)) return true;
     return this.#feeds
       .of(topic)
@@ -294,17 +300,17 @@ export class Feeder {
     const [waiter] = scheduler.waiters.of(topic, 1 << lane);
     if (waiter === undefined) return null;
     const isSearched = this.#searches.values().some(({ feed }) => topic.startsWith(feed.prefix));
-    // A running search will wake the calls that wait for its prefix, but not a call that names the topic. It is enough
-    // to check the first waiter, because `waiters.of` lists the calls that name the topic first.
+    // A running search will wake the calls that wait for its prefix. So during a search, only a call that names the
+    // topic is stranded. `waiters.of` lists such calls first, so checking the first waiter is enough.
     return !isSearched || waiter.request.names?.includes(topic) ? waiter : null;
   }
 
   /**
    * Makes a request's feeds drop their queued topics, and reread their stored positions (`round-positions.ts`).
    *
-   * Call it when a lease call fails to read a feed's stored position in a shard. Leasing a queued topic updates that
-   * position, so every call would fail while the shard's topics stay queued. The feeds refill only from readable
-   * shards.
+   * Call it when a lease call fails to read a feed's stored position in a shard. Leasing a queued topic needs that
+   * position, in order to update it. So while the shard's topics stay queued, every lease call would fail. After this
+   * method, the feeds queue topics only from shards whose position they can read.
    */
   resume(request: Request): void {
     const { scheduler, shards } = this.#engine;
@@ -403,12 +409,16 @@ export class Feeder {
     return feed.stepping;
   }
 
-  /** Pauses after an index read. Then wakes the feed's calls if it has a topic, or else reads on. */
+  /**
+   * Pauses after a feed's index read. Then, if the feed has queued a topic, wakes the lease calls that wait for the
+   * feed. Otherwise starts the next read, if calls still need the feed.
+   */
   async #afterStep(feed: Feed, topics: number): Promise<void> {
     const { env, scheduler, topicScan } = this.#engine;
     if (feed.isComplete || this.#feeds.isPausing(feed)) return;
-    // If no call waits, the feed pauses only in order to read ahead. Calls can start reads faster than pauses end, so
-    // `READ_AHEAD_SHARE` caps such pauses. Each pause that does take place counts towards `checkRoom` (Q10).
+    // If no lease call waits, the feed continues only to read ahead. That needs an empty queue, and not too many
+    // pausing feeds (`READ_AHEAD_SHARE`). Without that limit, pausing feeds could pile up until `checkRoom` refuses
+    // calls (Q10).
     const mayReadAhead = feed.line.size === 0 && this.#feeds.pausing < KNOBS.selections * READ_AHEAD_SHARE;
     if (!mayReadAhead && !scheduler.waiters.askFor(feed.prefix)) return;
     await this.#feeds.whilePausing(feed, topicScan.pause(feed.prefix));
@@ -419,8 +429,9 @@ export class Feeder {
   }
 
   /**
-   * Wakes the calls that wait for a feed, after its index read has found a topic. Other calls may have emptied that
-   * topic since. The feed's calls must still wake, because only they dequeue the topic and start the next read.
+   * Wakes the calls that wait for a feed, after its index read has found a topic. They must wake even if other calls
+   * have leased all tasks of that topic since. Only the feed's own calls remove the empty topic from its queue, and
+   * start the next read.
    *
    * Wakes one call first. Wakes the others only if no new read has begun after `KNOBS.wokenCallMs`.
    */

@@ -24,8 +24,9 @@ import type { TimerReader } from './timer-reader.ts';
 const NEVER = Number.POSITIVE_INFINITY;
 
 /**
- * A topic stays resident if a log's next expiry is less than `log.ready * EXPIRY_MS_PER_TASK` away: 10 s for 1,000
- * ready tasks. Eviction would lose `Log.expiries`, and the task expirer would have to read all those tasks again.
+ * Keeps a topic resident if one of its tasks expires soon. «Soon» is this many milliseconds for each ready task of the
+ * log, so 10 s for 1,000 tasks. Eviction would lose `Log.expiries`, and the task expirer would have to read all ready
+ * tasks again.
  */
 const EXPIRY_MS_PER_TASK = 10;
 
@@ -77,8 +78,8 @@ export function waitingDueAt({ tier, scanCursor, nextId, wakeAt }: Omit<Checkpoi
 
 export class IndexEntries {
   /**
-   * True while `update` runs. `update` changes no task, so the engine skips `Scheduler.update` for the edited topics.
-   * Parked topics still get that call.
+   * True while this class's `update` runs. It edits only index entries, so `derived-state.ts` need not tell the
+   * scheduler about the edited topics, unless they are parked.
    */
   isUpdating = false;
   readonly #engine: Context;
@@ -106,7 +107,10 @@ export class IndexEntries {
     );
   }
 
-  /** See `EvictionEvents.mayEvict`. */
+  /**
+   * Whether a topic can be evicted: it has no work due, and its index entries are up to date. See
+   * `EvictionEvents.mayEvict`.
+   */
   mayEvict(topic: Topic, mayWrite: boolean): Verdict {
     if (topic.damage !== null) return topic.isIdle ? 'yes' : 'no';
     const { env, timerReader } = this.#engine;
@@ -124,7 +128,10 @@ export class IndexEntries {
     return this.#correctIf(mayWrite, topic);
   }
 
-  /** See `EvictionEvents.mayShed`. The topic needs a stored timer ahead of the timer reader's position. */
+  /**
+   * Whether a topic can be evicted despite its due work (`EvictionEvents.mayShed`). The topic needs a stored timer that
+   * the timer reader has not reached yet, so that the reader will load the topic again.
+   */
   mayShed(topic: Topic, mayWrite: boolean): Verdict {
     if (topic.damage !== null || topic.row?.purging === 1) return 'no';
     const { env, timerReader } = this.#engine;
@@ -133,8 +140,8 @@ export class IndexEntries {
       (log.timerAt ?? NEVER) <= nextTick(Math.max(now, this.#dueAt(log, now, true)) + 1) &&
       log.lane === laneOf(log, topic.settings.ordered);
     if (topic.logs.every(isSound) && !timerReader.hasReached(topic)) return 'yes';
-    // Skips the correction if the timer reader has passed the next tick. The correction would move an overdue timer to
-    // that tick, where the reader would never see it.
+    // Correcting the index entries moves an overdue timer to the next tick. If the timer reader has already passed that
+    // tick, it would never see the timer. So in that case the entries stay as they are, and the topic is not shed.
     return this.#correctIf(mayWrite && !timerReader.hasReached(topic, nextTick(now)), topic);
   }
 
@@ -174,8 +181,9 @@ export class IndexEntries {
   }
 
   /**
-   * Replaces future times in a checkpoint with now. Such times occur if the clock was ahead. A load treats a future
-   * time as the present, so each load would otherwise restart a rate limit or a retention period.
+   * Replaces future times in a checkpoint with now. Such times occur if the clock was ahead. Loading a topic treats a
+   * future time as the present. If such a time stayed in the store, each load would restart a rate limit or a retention
+   * period.
    */
   #clampTimes(log: Log, now: number): void {
     const { state } = this.#engine;

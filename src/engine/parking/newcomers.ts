@@ -1,7 +1,7 @@
 /**
  * A newcomer is a topic that has joined the ready topics, and has had no turn since. If a crawler adds topics faster
- * than they are served, a newcomer waits behind all other ready topics. If it is evicted meanwhile, it waits until the
- * scan of the active index reaches it.
+ * than they are served, a newcomer waits behind all other ready topics. If the newcomer is evicted meanwhile, it waits
+ * until the scan of the active index reaches it.
  *
  * To shorten that wait, each feed keeps a sample of newcomers, and queues a few for lease calls at each index read. The
  * sample is split fairly among prefixes, so one tenant's flood of topics cannot crowd out another tenant (Q10).

@@ -23,12 +23,15 @@ import { readPosition, storePosition } from './round-positions.ts';
 import { deleteSurplus } from './surplus-entries.ts';
 import { withAvailableTopics } from './with-topics.ts';
 
-/** How many newly ready topics (`newcomers.ts`) one index read may queue, as a share of the topics that it loads. */
+/**
+ * Limits the newcomers (`newcomers.ts`) that one index read may queue. A read that loads 100 topics may add 10
+ * newcomers.
+ */
 const NEWCOMER_SHARE = 0.1;
 
 /**
- * A round has found *few* parked topics if their number is at most `KNOBS.fewTopics` (divided among the shards), or at
- * most this share of the topics that the round has read.
+ * A round has found *few* parked topics if they are at most this share of the topics that it has read. Any number up to
+ * `KNOBS.fewTopics`, divided among the shards, counts as few too.
  */
 const FEW_SHARE = 1 / 32;
 
@@ -42,11 +45,14 @@ interface Round {
   /** The first name that was not read yet. */
   from: string;
   startedAt: number;
-  /** The prefix, such as `crawl/*` or `*`, at whose end the round stops. It also stops at the end of the feed's prefix. */
+  /** The round stops at the end of this prefix (such as `crawl/*` or `*`), or at the end of the feed's own prefix. */
   scope: string;
   /** The prefix that covers all topics that the round may have missed. It is the next round's scope. Null: none. */
   missed: string | null;
-  /** The number of topics that the round has read, and how many of them were parked and leasable. Infinity: unknown. */
+  /**
+   * `examined` counts the topics that the round has read. `parked` counts those among them that were parked and
+   * leasable. `parked` is Infinity (unknown) if the round was resumed from a stored position.
+   */
   examined: number;
   parked: number;
   /** Whether the previous round has found few parked topics. */
@@ -68,11 +74,11 @@ interface LineEntry {
 
 /** What one step has seen in the pages of all shards. */
 interface StepResult {
-  /** The number of leasable topics that it has queued. */
+  /** The number of leasable topics that the step has queued. */
   found: number;
-  /** The number of entries that it has left to the next round, because they are too new (`KNOBS.listedLaterMs`). */
+  /** The number of index entries that the step has left to the next round as too new (`KNOBS.listedLaterMs`). */
   skipped: number;
-  /** How many of the skipped topics it has tried to unpark early, and how many of those were leasable. */
+  /** `sampled` counts the skipped topics that the step has tried to unpark early. `admitted` counts the successes. */
   sampled: number;
   admitted: number;
 }
@@ -112,13 +118,16 @@ export class Feed {
   readonly #rounds = new Map<number, Round>();
   /** The topics that left the feed's queue with unused turns, usually because they hit a limit. See `rejoin`. */
   readonly #interrupted = new WeakMap<Topic, LineEntry>();
-  /** Like `emptySteps`, but also reset by a read that leaves probably leasable topics to the next round. */
+  /**
+   * The number of unpromising index reads in a row. A read is *promising* if it finds a leasable topic, or leaves
+   * probably leasable topics to the next round.
+   */
   #unpromisingSteps = 0;
   /** Whether the topics that the scan skips as too new are likely to be leasable. `#readPage` loads a few to tell. */
   #areSkippedLeasable = true;
   /** How many more topics the running `step` may move from `newcomers` into the feed's queue. */
   #newcomerRoom = 0;
-  /** The number of topics that `front` has dequeued since it last found one. */
+  /** How many topics `front` has dequeued as no longer leasable since it last returned a usable topic. */
   #staleRun = 0;
 
   constructor(engine: ParkingContext, name: string, prefix: string, tiers: ReadonlySet<number> | null) {
@@ -147,7 +156,8 @@ export class Feed {
 
   /**
    * Whether the last round and the running one have both found few parked topics in a topic's shard. If so, the feeder
-   * unparks the topic. Otherwise each of the topic's turns would need another round, which reloads all blocked topics.
+   * unparks the topic. If the topic stayed parked, each of its turns would need another round. And each round loads all
+   * topics again, even those that cannot be leased.
    */
   isOneOfFew({ name, shard }: Topic): boolean {
     const round = this.#rounds.get(shard);
@@ -179,7 +189,8 @@ export class Feed {
     const [found, missing]: [Topic[], { topic: string }[]] = [[], []];
     const unusableBefore = search.unusable;
     for (const name of this.line.keys()) {
-      // Loads more topics after each one that was of no use, so that a long run of them takes few reads.
+      // For each queued topic that was stale or unusable, loads one extra topic ahead. So passing a long run of such
+      // topics takes only a few reads.
       const readAhead = Math.min(search.readAhead, this.#staleRun + search.unusable - unusableBefore);
       if (found.length + Math.max(0, missing.length - readAhead) >= search.share) break;
       const topic = state.topics.get(name);
@@ -287,13 +298,13 @@ export class Feed {
     const { state, scheduler, commits } = engine;
     const round = this.#rounds.get(shard) ?? (await this.#resume(shard));
     const { entries, next } = await this.#readEntries(shard, round, limit);
-    // Notes the unparked topics before the load below, which may unpark more.
+    // Records which topics are unparked already. This must come first, because loading the page may unpark more.
     const unparked = new Set(entries.map(({ topic }) => topic).filter((name) => this.#isUnparked(name)));
     const { earlier = [], skipped = [] } = Object.groupBy(entries, (entry) =>
       this.#skips(round, entry) ? 'skipped' : 'earlier',
     );
-    // The next round will find the skipped topics that are parked, but workers could idle for minutes until then. So if
-    // the feed has no topic queued, it unparks up to `room` of those topics now.
+    // Leaves the skipped topics that are still parked to the next round. That round may be minutes away, and workers
+    // could idle until then. So if the feed's queue is empty, up to `room` of those topics are unparked now.
     const later = skipped.filter(({ topic }) => !unparked.has(topic));
     for (const { topic } of later) noteMissed(round, topic);
     const mayBeLeasable = (name: string) =>
@@ -330,7 +341,7 @@ export class Feed {
     };
     await withAvailableTopics(engine, names, decide, (error) => this.#onSkipped(error, round));
     await deleteSurplus(engine, earlier, this.#lanes);
-    // Eviction runs only after commits. So this waits for one, to make room before the next page is loaded.
+    // Waits for a commit to free memory before the next page is loaded, because eviction runs only after commits.
     if (state.residents.isOverBudget && this.line.size === 0) await commits.join();
   }
 
@@ -356,8 +367,8 @@ export class Feed {
   }
 
   /**
-   * Whether a round skips an index entry. It skips a new entry (`KNOBS.listedLaterMs`) if another round will follow, or
-   * if the topic gets its turns without the feed.
+   * Whether a round skips an index entry. It skips only entries that were added more than `KNOBS.listedLaterMs` after
+   * the round began. Skipping must also be safe: either another round will follow, or the topic is unparked already.
    */
   #skips(round: Round, { topic, listedAt }: ActiveEntry): boolean {
     const isNew = listedAt > round.startedAt + KNOBS.listedLaterMs && listedAt <= this.#engine.env.now();
@@ -466,7 +477,10 @@ export class Feed {
   }
 }
 
-/** Makes the next round cover a topic or prefix. The running round covers it too, unless it has passed the name. */
+/**
+ * Notes that a round may have missed a topic or prefix, so that the next round scans it. It also widens the scope of
+ * the running round, which may still reach that name.
+ */
 function noteMissed(round: Round, name: string): void {
   round.missed = commonPrefixOf(round.missed ?? name, name);
   round.scope = commonPrefixOf(round.scope, name);

@@ -1,6 +1,6 @@
 /**
  * The table `round` stores how far each feed has scanned the active index. A new owner of the shard resumes the scan
- * there, so that topics with late names get their turn too (Q8).
+ * there, so that topics late in the alphabet get their turn too (Q8).
  *
  * Lease calls can create any number of feeds, so the table must be bounded. It is a set-associative cache: a hash of
  * the feed's name selects a set of rows, and a new feed replaces the least recently written row of that set.

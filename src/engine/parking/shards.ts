@@ -33,8 +33,8 @@ export class Shards {
   readonly served = new Set<number>();
   readonly loaded = new Set<number>();
   /**
-   * The shards that `#warmUp` is loading. Each value is the argument of `#warmUp`, and identifies that run. A shard may
-   * leave and return while its old warm-up is still running.
+   * The shards that `#warmUp` is loading. Each value is the array that was passed to `#warmUp`, and serves as the id of
+   * that run. Runs need an id, because a shard may leave and return while its old warm-up is still running.
    */
   readonly #warming = new Map<number, readonly number[]>();
   /**
@@ -81,7 +81,8 @@ export class Shards {
       if (isAwaited) await waitBriefly(warmUp);
     }
     scheduler.waiters.wakeAll();
-    // Divides one budget of timers among the shards. A full page for each of 1,000 shards would not fit into memory.
+    // Divides `KNOBS.serviceBacklog` timers among the shards. A full page for each of 1,000 shards would not fit into
+    // memory.
     const maxTimers = Math.min(KNOBS.indexPageTopics, Math.ceil(KNOBS.serviceBacklog / entered.length));
     // Reads the first timers. A failure, such as a full disk, must not prevent a start: the service retries the step,
     // and logs its errors.

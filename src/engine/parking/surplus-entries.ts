@@ -11,8 +11,8 @@ import type { ParkingContext } from './parking-context.ts';
 const WAIT_MS = 100;
 
 /**
- * Deletes those `entries` that are surplus. The caller must have just loaded their topics. It ignores errors, because
- * the next search finds the entries again.
+ * Deletes those `entries` that are surplus. The caller must have just loaded their topics. A failed deletion is
+ * ignored, because the next search finds the entry again.
  * @param lanes the lanes from which the entries were read, as a bit set. Default: all
  */
 export async function deleteSurplus(
@@ -23,8 +23,8 @@ export async function deleteSurplus(
   if (!engine.commits.isRemote) return;
   const logs = entries.flatMap(({ topic: name, listedAt }) => {
     const topic = engine.state.topics.get(name);
-    // Skips a placeholder (`listedAt` 0), which is not a real entry. Also skips a topic that has changed since its
-    // load, because that change may have deleted the entry.
+    // Skips a placeholder (`listedAt` 0), which marks an entry that is already deleted. Also skips a topic that a
+    // commit has changed since the topic was loaded, because that commit may already have deleted the entry.
     if (listedAt === 0 || topic?.commits !== 0) return [];
     const isListed = topic.logs.some(({ lane }) => lane !== null && lanes & (1 << lane));
     return isListed ? [] : topic.logs.map(({ tier }) => ({ topic: name, tier }));

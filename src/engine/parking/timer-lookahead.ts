@@ -63,7 +63,7 @@ export class TimerLookahead {
       for (let page = 0; page < KNOBS.lookaheadPages; page++) if (!(await this.#readPage(shard))) return false;
       return true;
     } catch (error) {
-      // Goes on with the other shards. The timer reader needs the same partition, and logs its failure.
+      // Skips an unavailable shard without logging. The timer reader reads the same partition, and logs the failure.
       if (error instanceof PartitionUnavailableError) return false;
       throw error;
     }
@@ -97,15 +97,15 @@ export class TimerLookahead {
   #positionIn(shard: number): TimerEntry | null {
     const { timerReader, env } = this.#engine;
     const [reader, own] = [timerReader.positionIn(shard), this.#positions.get(shard)];
-    // Uses the timer reader's position if the look-ahead's own lies in the future, because the clock was set back.
+    // After the clock was set back, `own` can lie in the future. The look-ahead then restarts at the reader's position.
     if (reader === null || own === undefined || own.timerAt > env.now() + 1) return reader;
     return compareTimers(own, reader) > 0 ? own : reader;
   }
 
   /**
-   * Loads the next topics of `#sample`, within a quota of `KNOBS.lookaheadTopics` that tenants share. A loaded topic
-   * counts against the quota while a service has work for it. Such topics are evicted last, so without the quota they
-   * could fill the memory.
+   * Loads the next topics of `#sample`. Tenants share a quota of `KNOBS.lookaheadTopics` topics, and a loaded topic
+   * counts against it while a service has work for that topic. Topics with such work are evicted last, so without the
+   * quota they could fill the memory.
    * @returns whether it has loaded any
    */
   async #loadSome(): Promise<boolean> {

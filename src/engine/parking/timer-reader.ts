@@ -23,13 +23,15 @@ import { loadDueTopics } from './with-topics.ts';
 
 /**
  * The pause before the reader retries a timer whose topic failed to load. The pause is `share` of the timer's age, so
- * 10 s for a timer that was due 100 s ago. An older timer costs more, because a retry rereads all later due timers.
+ * 10 s for a timer that was due 100 s ago. An older timer waits longer because its retry costs more: the reader rereads
+ * all due timers after it.
  */
 const RETURN = { leastMs: 1_000, share: 0.1, mostMs: 60_000 };
 
 /**
- * The initial interval between writes of the position, if the reader starts far behind. It is short, so that a
- * process that crashes soon after each start still makes progress. It doubles up to `KNOBS.timerPositionMs`.
+ * The first interval at which the reader stores its position, if it starts far behind. The interval is short, so that a
+ * process that crashes soon after each start still makes progress. It doubles after each write, up to
+ * `KNOBS.timerPositionMs`.
  */
 const FIRST_STORE_MS = 50;
 
@@ -44,7 +46,10 @@ interface ShardTimers {
   readonly enteredAt: number;
   /** The first timer that was not read yet. */
   position: TimerEntry;
-  /** Like `position`, but a running step advances it before loading the topics of its page. */
+  /**
+   * The reader has yet to read the timers from this one on. During a step, `reached` is ahead of `position`, which
+   * advances only after the page's topics are loaded.
+   */
   reached: TimerEntry;
   /** The time of the first timer whose topic could not be loaded. Infinity: there is none. */
   skippedAt: number;
@@ -79,7 +84,7 @@ function timerOf({ logs }: Topic): number {
 
 const earlier = (a: TimerEntry, b: TimerEntry): TimerEntry => (compareTimers(a, b) <= 0 ? a : b);
 
-/** The reader has loaded the topic of every timer before this one. */
+/** Returns the first timer whose topic the reader has not loaded yet: it is unread, skipped or still loading. */
 const firstUnloaded = ({ position, skippedAt, loading }: ShardTimers): TimerEntry =>
   loading.values().reduce(earlier, earlier(position, { timerAt: skippedAt, topic: '' }));
 
@@ -173,7 +178,7 @@ export class TimerReader {
   willRetry(shard: number): boolean {
     const timers = this.#shards.get(shard);
     if (timers === undefined || !hasSkipped(timers)) return false;
-    // Ignores a retry that is scheduled far beyond the longest pause. That happens if the clock was set back.
+    // Does not count a retry that lies far beyond `RETURN.mostMs`. A retry is that far off if the clock was set back.
     return (
       timers.loading.size > 0 || (this.#steps.get(shard)?.at ?? NEVER) < this.#engine.env.now() + 5 * RETURN.mostMs
     );
@@ -266,7 +271,7 @@ export class TimerReader {
    */
   async #followLoad(shard: number, timers: ShardTimers, timer: TimerEntry, load: Promise<boolean>): Promise<void> {
     const name = `${timer.timerAt}/${timer.topic}`;
-    // A retry reads the same timers again.
+    // Follows each timer only once. A retry can read a timer again while its topic is still loading.
     if (timers.loading.has(name)) return;
     timers.loading.set(name, timer);
     if (!(await load)) this.#skip(timers, timer.timerAt);
@@ -285,8 +290,8 @@ export class TimerReader {
   }
 
   /**
-   * Stores `timersFrom`, the time from which the next owner reads the timer index after a crash. It stores a topic too,
-   * because millions of timers can have the same time.
+   * Stores the position from which the next owner reads the timer index after a crash. The position is a time
+   * (`timersFrom`) and a topic name, because millions of timers can have the same time.
    *
    * `timersFrom` must not pass a fired timer that is still in the index, or the next owner would miss that timer. To
    * let `timersFrom` advance, `indexEntries` replaces such timers once they are `KNOBS.timerRenewalMs` old.
@@ -321,8 +326,8 @@ export class TimerReader {
   }
 
   /**
-   * Returns the state of a shard. If the clock was set back, it first rewinds the position. Otherwise new timers would
-   * lie before the position, and never be read.
+   * Returns the reader's state for a shard. If the clock was set back, it first rewinds the reader's position to now.
+   * Otherwise new timers would lie before the position, and never be read.
    */
   #timersOf(shard: number): ShardTimers | undefined {
     const timers = this.#shards.get(shard);

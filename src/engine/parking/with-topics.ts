@@ -45,7 +45,8 @@ export async function withTopics<A>(
 
 /**
  * Like `withTopics`, but also skips the topics whose rows are unavailable, or whose load is slow.
- * @param onSkipped runs before the decision. The caller must come back to the error's topics
+ * @param onSkipped gets an error that names the skipped topics, before the decision runs. The caller must retry those
+ * topics later
  */
 export async function withAvailableTopics<A>(
   engine: ParkingContext,
@@ -78,7 +79,10 @@ export async function loadDueTopics(engine: ParkingContext, names: readonly stri
   return new Map(unloaded.flatMap((topics) => [...topics]));
 }
 
-/** Like `loadTogether`, but leaves out all topics if the load takes longer than `KNOBS.slowLoadMs`. */
+/**
+ * Like `loadTogether`, but waits at most `KNOBS.slowLoadMs`. After that, it returns all topics as unloaded, and the
+ * load continues in the background.
+ */
 async function loadBriefly(engine: ParkingContext, names: readonly string[]): Promise<UnloadedTopics> {
   const load = loadTogether(engine, names);
   const inTime = await within(engine.env, KNOBS.slowLoadMs, load, null);

@@ -1,15 +1,15 @@
 /**
- * Candidates are the ids in a log that may match the state filter of `listTasks`. They let the list skip settled tasks,
- * which pile up while a retry holds the completion cursor back.
+ * Candidates are the ids in a log that may match the state filter of `listTasks`. The list reads only candidates, so it
+ * can skip settled tasks. Many of those can pile up between the cursors while one task awaits a retry.
  */
 import type { TaskState } from '../../api/queue.ts';
 import type { Engine } from '../engine.ts';
 import type { Log } from '../state/topic.ts';
 
 interface Candidates {
-  /** The ids of open tasks, ascending. They lie below `low`. */
+  /** The candidates that are open tasks, in ascending order. All of them are below `low`. */
   readonly open: Float64Array;
-  /** A range of further ids. `high` is exclusive. */
+  /** Every id from `low` up to, but not including, `high` is a candidate too. */
   readonly low: number;
   readonly high: number;
 }
@@ -20,8 +20,8 @@ export function candidatesOf({ leases }: Engine, log: Log, state: TaskState | un
   const from = (low: number, ids: readonly number[] = []) => ({ open: Float64Array.from(ids).sort(), low, high });
   if (state !== 'ready' && state !== 'delayed' && state !== 'leased')
     return from(state === 'dead' ? completionCursor : trimmed);
-  // An evicted or quarantined topic may have wrong entries in `leases`. So every id from the completion cursor on is a
-  // candidate.
+  // Does not trust `leases` for a topic that is evicted (`group` is null) or quarantined. Instead, treats every id from
+  // the completion cursor on as a candidate.
   if (open === null || topic.group === null || topic.damage !== null) return from(completionCursor);
   if (state === 'ready') return from(scanCursor, open.retryIds);
   const ids = [...open].filter((id) => leases.isLeased(log, id) === (state === 'leased'));

@@ -29,6 +29,6 @@ export function comparePayload(engine: Engine, name: string, messageId: string, 
   }));
 }
 
-/** Whether the payload may differ from the enqueued one, because a nack or a release can replace it. */
+/** Whether a worker may have replaced the task's original payload. A worker can do that with a nack or a release. */
 const mayBeReplaced = ({ history }: Task): boolean =>
   parseHistory(history).some(({ outcome }) => ['nack', 'dead', 'timed-out', 'released'].includes(outcome));

@@ -16,15 +16,15 @@ const READ = 5_000;
 /** About how many dead letters a summary reads of one topic. */
 const READ_OF_TOPIC = 1_000;
 /**
- * The number of dead letters to read of each recently failed topic, even when the budget `READ` is spent. So a large
- * old failure cannot hide a new one.
+ * Once the budget `READ` is spent, a summary still reads this many dead letters of each recently failed topic.
+ * Otherwise topics with many old dead letters could use up the budget, and hide a new failure.
  */
 const READ_OF_RECENT = 20;
-/** Skipping this many discarded or redriven dead letters costs one read of the budget `READ`. */
+/** Skipping this many discarded or redriven dead letters uses as much of the budget `READ` as reading one letter. */
 const GONE_PER_READ = 20;
 /**
- * The most groups of dead letters in a summary, one for each reason. A group takes up to 10 KB, so a scan drops rare
- * groups when it has too many (Q10). Their counts may then be too low.
+ * The most groups in a summary. A group holds the dead letters with the same reason, and takes up to 10 KB. A scan that
+ * finds too many groups drops the smallest (Q10). If a dropped reason appears again, its count is too low.
  */
 const GROUPS = 100;
 const TOPICS_OF_GROUP = 10;
@@ -54,8 +54,8 @@ export async function deadLetterSummary(
 }
 
 /**
- * Groups about `limit` dead letters of a topic by their reason. It reads the newest ids first. If it finds too few dead
- * letters among the newest `GONE_PER_READ * limit` ids, it also reads the oldest ids.
+ * Reads about `limit` dead letters of a topic, and groups them by reason. It goes backwards from the newest id, through
+ * at most `GONE_PER_READ * limit` ids. If that finds too few dead letters, it also reads the oldest ids.
  * @returns the groups, and in `gone` the number of skipped ids that are no longer dead letters
  */
 async function lettersOf(

@@ -26,8 +26,8 @@ import {
 } from '../state/transitions.ts';
 
 /**
- * `describeTask` yields before it parses more than this many `decodedBytes`, because parsing blocks the event loop.
- * This applies only if a tenant has called lately (`env.isTenantActive`).
+ * If a task's `decodedBytes` exceed this, `describeTask` lets other calls run before it parses the content, because
+ * parsing blocks the event loop. It yields only if a tenant has called lately (`env.isTenantActive`).
  */
 const OWN_STEP_BYTES = 512 * 1024;
 
@@ -76,7 +76,10 @@ export async function describeTask(
   });
 }
 
-/** Returns the task with its large payload and result in place of their references. @throws CacheMiss */
+/**
+ * Returns a copy of the task with its actual payload and result. The row holds only a reference to a large value.
+ * @throws CacheMiss
+ */
 export const withContent = (state: State, task: AnyTask): AnyTask => ({
   ...task,
   payload: valueIn(state, task, 'payload')!,
@@ -87,7 +90,10 @@ export const withContent = (state: State, task: AnyTask): AnyTask => ({
 const describe = (state: State, task: AnyTask, now: number): TaskInfo =>
   infoOf(state.topic(task.topic), withContent(state, task), now);
 
-/** Like `describe`, but leaves the content out if it is damaged. So an operator can cancel such a task. */
+/**
+ * Like `describe`, but omits damaged content instead of throwing. Otherwise an operator could not cancel a task whose
+ * content is damaged.
+ */
 function describeChanged(state: State, task: AnyTask, now: number): TaskInfo {
   try {
     return describe(state, task, now);
@@ -106,7 +112,10 @@ export function outlineOf(topic: Topic, task: AnyTask, now: number): TaskInfo {
 export const isSettledState = (state: TaskState): boolean =>
   state !== 'ready' && state !== 'delayed' && state !== 'leased';
 
-/** Converts a task's row to its API form. @param task must hold its large values, not references (see `withContent`) */
+/**
+ * Converts a task's row to its API form.
+ * @param task must hold its actual payload and result, not references to them (see `withContent`)
+ */
 export function infoOf(topic: Topic, task: AnyTask, now: number): TaskInfo {
   const state = stateOf(topic, task, now);
   const isSettled = isSettledState(state);
@@ -134,7 +143,10 @@ export function infoOf(topic: Topic, task: AnyTask, now: number): TaskInfo {
   };
 }
 
-/** Why a task has ended. A purged or expired task has no stored reason until a service updates its row. */
+/**
+ * Returns why a task has ended. A task counts as purged or expired even before a service has updated its row. The row
+ * then lacks the reason, so this function returns a fixed text.
+ */
 const reasonOf = (task: AnyTask, state: TaskState): string | null =>
   task.status === state || state === 'dead' ? task.reason : state === 'expired' ? EXPIRED_REASON : PURGED_REASON;
 

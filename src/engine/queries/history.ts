@@ -11,7 +11,10 @@ import { withTopics } from '../parking/with-topics.ts';
 import { sumOf } from './merge-answers.ts';
 import { readSums } from './topic-info.ts';
 
-/** A chart ends at most this long before now. If the recording lags further behind, the last points have no values. */
+/**
+ * A chart ends where the recorded history ends, but at most this long before now. If the history recorder lags further
+ * behind, the chart's last points are null.
+ */
 const LATE_MS = 120_000;
 
 interface Step {
@@ -23,7 +26,10 @@ interface Step {
 export interface Ring {
   /** The recorded time intervals, the oldest first. */
   readonly steps: readonly Step[];
-  /** Before this time, a missing interval means an idle queue. After it, the row may not be written or read yet. */
+  /**
+   * The end of the known history. If an earlier interval is missing from `steps`, the queue was idle then. If a later
+   * interval is missing, its row may just not be written or read yet.
+   */
   readonly knownUntil: number;
 }
 
@@ -57,7 +63,8 @@ export async function history(engine: Engine, scope: string, span: HistorySpan =
   checkTopics(scope);
   if (!HISTORY_SPANS.includes(span)) throw invalid('/span', span, `one of ${HISTORY_SPANS.join(', ')}`, '1d');
   const { steps: ring, knownUntil } = await readRing(engine, span);
-  // Pauses, so that the callers who share one `readRing` do not all build their answers in one event loop turn.
+  // Concurrent callers share the read above, so they all resume together. Without this pause, they would all build
+  // their answers in one turn of the event loop.
   await engine.topicScan.checkedPause(scope);
   const { stepMs, steps } = RINGS[span];
   const until = Math.max(knownUntil, stepOf('5m', engine.env.now() - LATE_MS));

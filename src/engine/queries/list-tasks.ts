@@ -34,11 +34,11 @@ import { candidatesOf, firstFrom, lastBefore } from './candidate-ids.ts';
 import { infoOf, outlineOf, withContent } from './get-task.ts';
 import { existingTopic } from './topic-info.ts';
 
-/** The number of characters before the match, in a preview from the middle of a payload. */
+/** How many characters a preview shows before the search text, if that text lies far into the payload. */
 const LEAD_CHARACTERS = 30;
 /**
- * The memory to reserve for each stored byte of a large value. A string can take two bytes for each byte of UTF-8. A
- * parsed or lower-cased copy doubles that.
+ * The bytes of memory to reserve for each stored byte of a large payload or result. As a string, the value can take
+ * twice its UTF-8 size. A parsed or lower-cased copy doubles that again.
  */
 const MEMORY_PER_LARGE_BYTE = 4;
 
@@ -145,11 +145,11 @@ async function fill(engine: Engine, page: Page, reader: Reader, from: string): P
   for (let at: string | null = from; at !== null;) {
     if (page.readRows >= page.maxRows || page.readBytes >= KNOBS.queryBytes) return at;
     // Ends the page early if other list calls are waiting for memory, so that a long search cannot block them. The
-    // first read of this log is exempt.
+    // condition `at !== from` ensures progress: the page reads this log at least once.
     if (at !== from && engine.loader.budget.pages.hasWaiters) return at;
     if (at !== from) await engine.steps.turn();
-    // Without a filter, first reads just over `limit` rows, which usually fill the page. Later reads grow with the rows
-    // read so far.
+    // With a filter, each read takes a full step of rows. Without one, the first read takes `limit + 1` rows, which
+    // usually fill the page. Each further read is as large as all earlier reads together, up to a full step.
     const count = isFiltered ? engine.steps.rows : Math.min(engine.steps.rows, Math.max(page.limit + 1, page.readRows));
     const read = await reader.read(at, count);
     const rows = firstBytes(page, read.rows, engine.env.now());
@@ -159,7 +159,8 @@ async function fill(engine: Engine, page: Page, reader: Reader, from: string): P
       return reader.after(rows[last]!);
     }
     at = rows.length < read.rows.length ? reader.after(rows.at(-1)!) : read.next;
-    // Counts deleted rows as read too. Otherwise a page could scan any number of their ids.
+    // Unless the log has ended, adds the requested `count` rather than the number of rows found. Otherwise deleted rows
+    // would cost nothing, and one page could scan any number of deleted ids.
     page.readRows += at === null ? rows.length : count;
   }
   return null;
@@ -179,8 +180,8 @@ const needsLarge = (page: Page, task: AnyTask, now: number): boolean =>
 const sizeOf = (task: AnyTask): number => taskBytes(task) + contentBytes(task.progress) + contentBytes(task.result);
 
 /**
- * Cuts `rows` off once the rows that need large values (see `needsLarge`) add up to `ANSWER_BYTES`. This bounds what
- * the page loads at once. Also updates `page.readBytes`.
+ * Returns as many of the first `rows` as the page may load at once. It stops when the rows whose large values must be
+ * loaded (`needsLarge`) add up to `ANSWER_BYTES`. Also updates `page.readBytes`.
  */
 function firstBytes(page: Page, rows: readonly AnyTask[], now: number): readonly AnyTask[] {
   let largeBytes = 0;
@@ -194,8 +195,8 @@ function firstBytes(page: Page, rows: readonly AnyTask[], now: number): readonly
 }
 
 /**
- * Adds the matching tasks to the page. Their large values need memory of their own, because a single one may be far
- * larger than the page's reservation (Q10).
+ * Adds the matching tasks to the page. First reserves extra memory for their large payloads and results, because one
+ * such value may be far larger than the memory that the page has reserved (Q10).
  * @returns the index of the row that has filled the page, or -1
  */
 function addAll(engine: Engine, page: Page, rows: readonly AnyTask[]): Promise<number> {
@@ -243,7 +244,10 @@ function add(page: Page, task: AnyTask, now: number): boolean {
   return found.size >= page.limit || page.foundBytes >= ANSWER_BYTES;
 }
 
-/** A search text shorter than this skips generated values, such as trace ids, because it would match them by chance. */
+/**
+ * A search for a text shorter than this ignores generated values, such as trace ids. A short text would often match
+ * those random values by chance.
+ */
 const LONG_TEXT = 16;
 const TRACE_FIELDS: readonly string[] = ['traceparent', 'tracestate'];
 
@@ -286,8 +290,8 @@ const textOf = (content: Payload): string => (typeof content === 'string' ? cont
 const includesAny = (text: string, parts: readonly string[]): boolean => parts.some((part) => includesText(text, part));
 
 /**
- * The forms that a search text can have in stored JSON: as typed, with JSON's escapes, and without the spaces that
- * pretty-printing adds.
+ * Returns the forms that a search text can have in stored JSON. For example, `"a": 1` is searched for as typed, with
+ * JSON's escapes (`\"a\": 1`), and without the spaces of pretty-printing (`"a":1`).
  */
 const jsonFormsOf = (text: string): readonly string[] => [
   ...new Set([text, JSON.stringify(text).slice(1, -1), text.replace(/(?<=":) +|(?<=,) +(?=")/g, '')]),
@@ -300,8 +304,8 @@ export const previewOf = (topic: Topic, task: AnyTask, now: number, text = ''): 
 });
 
 /**
- * Returns the start of a payload, or the part around `text` if the match lies further on. For a binary payload, or a
- * large one that is not loaded, returns its size.
+ * Returns the start of a payload. If `text` occurs only later in the payload, returns the part around `text` instead.
+ * For a binary payload, or a large one that is not loaded, returns only the size, such as `512 bytes`.
  */
 function excerptOf({ payload }: AnyTask, text: string): string {
   if (typeof payload !== 'string' || isContentRef(payload)) return `${contentBytes(payload)} bytes`;
@@ -315,13 +319,13 @@ function excerptOf({ payload }: AnyTask, text: string): string {
 /** Reads the tasks of a log in one direction. A position is an id, or for delayed tasks a due time and a uid. */
 interface Reader {
   readonly first: string;
-  /** @returns the tasks from a position on, and the position of the next read. It is null at the end */
+  /** Reads tasks from position `at` on. `next` is the position for the next read, or null at the end of the log. */
   read(at: string, count: number): Promise<{ readonly rows: readonly AnyTask[]; readonly next: string | null }>;
   /** The position right after a task. */
   after(row: AnyTask): string;
 }
 
-/** Creates the reader of a log. It stays within the log's ids, even if the caller's cursor lies outside of them. */
+/** Creates the reader of a log. The reader never reads outside the log's ids, even if the page cursor points there. */
 function readerOf(engine: Engine, log: Log, order: ListRequest['order'], state: ListRequest['state']): Reader {
   const { store, loader } = engine;
   const { tier, nextId } = log;
@@ -355,7 +359,8 @@ function readerOf(engine: Engine, log: Log, order: ListRequest['order'], state: 
   const read: Reader['read'] = async (at, count) => {
     let to = (lastBefore(candidates, Number(at)) ?? -1) + 1;
     while (isHole(to - 1)) to -= ((to - 1) % size) + 1;
-    // Limits the range to one read. `readTasks` truncates a longer range, so the list would skip its newest tasks.
+    // Keeps the range small enough for one `readTasks` call. That call would cut a larger range off at its upper end,
+    // and the list would skip the newest tasks of the range.
     const from = Math.max(low, to - Math.min(count, rowsWithinBytes(log, Math.max(low, to - count))));
     return { rows: (await between(from, to)).rows.toReversed(), next: from > low ? String(from) : null };
   };

@@ -1,7 +1,7 @@
 /**
- * A topic's longest wait is the time since its oldest ready task became ready. A checkpoint's `readySince` may be
- * too early, because the engine updates it without reading the next task's row. So for an exact wait, queries read the
- * first tasks of the log.
+ * A topic's longest wait is the time since its oldest ready task became ready. A checkpoint's `readySince` is only a
+ * lower bound for that moment, because the engine updates it without reading the next task's row. To get the exact
+ * wait, queries read the rows of the log's first waiting tasks.
  */
 import { TIERS } from '../../core/bounds.ts';
 import { KNOBS } from '../../core/knobs.ts';
@@ -12,7 +12,7 @@ import { largeBytesAt, withinBytes } from '../state/steps.ts';
 import { isRetry, isUntouched } from '../state/task-row.ts';
 import { type Log, type Topic, taskIn } from '../state/topic.ts';
 
-/** A query reads this many retries of a log, because the first ones may have been cancelled. */
+/** How many of a log's next retries a query reads. It reads several, because the first ones may have been cancelled. */
 const RETRIES_READ = 4;
 
 /** The candidates for the oldest ready task of a log: the task at the scan cursor, and the next retries. */
@@ -23,7 +23,7 @@ export interface Front {
   readonly bound: number;
 }
 
-/** @returns null: no task of the log waits for a worker */
+/** Returns the candidates for the log's oldest ready task. Null: no task of the log waits for a worker. */
 export function frontOf(log: Log): Front | null {
   const { topic, tier, scanCursor, nextId, readySince } = log;
   if (tier >= TIERS || readySince === null) return null;
@@ -56,7 +56,7 @@ export function waitingSince(front: Front, sinceOf: (key: KeyOf<'task'>) => numb
  */
 export async function longestWaits(engine: Engine, topics: readonly Topic[]): Promise<readonly number[]> {
   const now = engine.env.now();
-  // Keeps only the times, because the rows may be large.
+  // When each task became ready. The map holds these times instead of the rows, because rows may be large.
   const times = new Map<KeyOf<'task'>, number>();
   const uncached: { readonly key: KeyOf<'task'>; readonly bytes: number }[] = [];
   const frontsOf = (log: Log): readonly Front[] => {

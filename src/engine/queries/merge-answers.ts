@@ -72,8 +72,8 @@ export function mergeSums(answers: readonly Omit<TopTopics, 'topics'>[]): Omit<T
       ...anyOf(both, ['isLowerBound']),
     });
   }
-  // An answer is partial if it is based on a sample, or was cut off at `PREFIXES`. If a partial answer lacks a prefix,
-  // it may have omitted that prefix's topics. The prefix's sums are then only a lower bound.
+  // A server's answer is partial if it is based on a sample, or was cut off at `PREFIXES`. That server may have topics
+  // under a prefix that its answer does not list. So the loop marks the sums of such a prefix as a lower bound.
   const partial = answers.filter((answer) => answer.isSampled || answer.prefixes.length >= PREFIXES);
   for (const [prefix, child] of prefixes)
     if (partial.some((answer) => answer.prefixes.every((one) => one.prefix !== prefix)))
@@ -132,7 +132,7 @@ export function mergeFoundTasks(answers: readonly FoundTasks[], request: FindTas
   };
 }
 
-/** Splits a page cursor of `scanTasks`, `POSITION~TOPIC`. An empty position means that this topic is finished. */
+/** Splits a page cursor of `scanTasks`, `POSITION~TOPIC`. An empty `POSITION` means: go on after `TOPIC`. */
 export function splitScanCursor(cursor: string): { readonly position: string | undefined; readonly topic: string } {
   const at = cursor.indexOf('~');
   return { position: cursor.slice(0, at) || undefined, topic: cursor.slice(at + 1) };

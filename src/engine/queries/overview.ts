@@ -1,5 +1,6 @@
 /**
- * An overview lists the top topics for each sort order. It reads their counts and the prefix totals at the same moment.
+ * An overview lists the top topics for each sort order, and the totals of their prefix. It reads the topics' counts and
+ * the totals at the same moment, so that they agree.
  */
 import {
   type Overview,

@@ -10,13 +10,13 @@ import { KeyedMutex } from '../util/keyed-mutex.ts';
  * time.
  */
 const CACHE_FACTOR = 10;
-/** After a scan slower than this, callers get the stale result while the next scan runs. */
+/** If a query's last scan took longer than this, callers get its stale result instead of waiting for a new scan. */
 const SLOW_MS = 50;
-/** The maximum age of such a stale result. */
+/** The maximum age of a stale result that callers may get while a new scan runs. */
 const STALE_MS = 60_000;
 /** The most tenants whose scans run at once. A scan holds a few megabytes outside the other budgets (Q10). */
 const SCANNING_TENANTS = 4;
-/** The estimated memory of a value in a result, without its text. */
+/** The estimated memory of each string, number or object in a result. A string's characters count extra. */
 const VALUE_BYTES = 32;
 
 interface Entry {
@@ -26,7 +26,7 @@ interface Entry {
   last: { readonly found: unknown; readonly at: number; readonly tookMs: number } | null;
   /** The running scan. */
   next: Promise<unknown> | null;
-  /** The estimated memory of the result, without its topics. */
+  /** The estimated memory of the result, without the `Topic` objects that it refers to. */
   bytes: number;
 }
 
@@ -34,8 +34,9 @@ interface Entry {
  * Caches the results of scans over very many topics. Callers with the same query share one scan. The scans of one
  * tenant run one after the other, so a tenant with many queries delays only its own answers.
  *
- * A result keeps its topics in the heap after their eviction, outside the memory budget. So the cache adds up the size
- * of those topics. When that sum exceeds `KNOBS.cachedResultBytes`, the cache drops all results (Q10).
+ * A cached result can refer to `Topic` objects. It keeps them in the heap even after their eviction, when the memory
+ * budget no longer counts them. So the cache adds up the size of these evicted topics, and drops all results when the
+ * sum exceeds `KNOBS.cachedResultBytes` (Q10).
  */
 export class QueryCache {
   readonly #monotonic: () => number;
@@ -47,7 +48,7 @@ export class QueryCache {
   /** Runs each tenant's scans one at a time. */
   readonly #scans = new KeyedMutex();
   readonly #scanningTenants = new FairSemaphore(SCANNING_TENANTS);
-  /** The topics of all results since the last `clear`, including results that were replaced. */
+  /** Every topic that a result has referred to since the last `clear`, even if that result is no longer cached. */
   #topics = new WeakSet<Topic>();
   /** The estimated memory of the evicted ones among `#topics`. */
   #evictedBytes = 0;
@@ -57,9 +58,9 @@ export class QueryCache {
   }
 
   /**
-   * Returns a query's cached result, or scans for it.
-   * @param only the prefixes of the caller's API key, by which `clearBelow` selects results. Null: all topics.
-   * Empty (the default): all callers share the result, and `clearBelow` never drops it
+   * Returns a query's cached result, or runs `scan` to compute it.
+   * @param only the prefixes of the caller's API key. Null: the caller may see all topics. Empty (the default): the
+   * result does not depend on the caller, so all callers share it and `clearBelow` never drops it
    */
   async share<T>(query: string, scan: () => Promise<T>, only: readonly string[] | null = []): Promise<T> {
     const tenant = JSON.stringify(only);
@@ -71,7 +72,8 @@ export class QueryCache {
     if (last !== null && age < CACHE_FACTOR * last.tookMs) return last.found as T;
     entry.next ??= this.#scan(entry, tenant, async () => {
       const found = await (only?.length ? this.#scanningTenants.run(only[0]!, scan) : scan());
-      // Does not measure the results that all callers share. They are few, and hold no topics.
+      // Skips the size accounting if the entry was dropped during the scan, or if all callers share it (`only` is
+      // empty). Shared results are few, and refer to no `Topic` objects.
       if (this.#entries.peek(key) !== entry || only?.length === 0) return found;
       // Adds the entry again, because `LRUCache` computes an entry's size only when it is added.
       this.#entries.delete(key);
@@ -120,7 +122,7 @@ export class QueryCache {
   }
 }
 
-/** Estimates the memory of a result's plain data. It does not measure a `Topic`, but collects it in `topics`. */
+/** Estimates the memory of a result. Adds each `Topic` object in it to `topics`, instead of measuring that object. */
 function bytesOf(value: unknown, topics: Set<Topic>): number {
   if (typeof value === 'string') return VALUE_BYTES + 2 * value.length;
   if (value instanceof Topic) topics.add(value);

@@ -20,7 +20,7 @@ const CHILD_PREFIXES = 100;
 type Totals = Omit<TopTopics, 'topics'>;
 
 export interface Ranking {
-  /** When the scan began. It may have missed later changes. */
+  /** When the scan began. The ranking may lack changes made after this time. */
   readonly at: number;
   readonly sums: Totals;
   readonly first: Readonly<Record<TopicSort, readonly Topic[]>>;
@@ -70,9 +70,9 @@ async function rankAll(engine: Engine, prefix: string, only: readonly string[] |
 }
 
 /**
- * Visits a sample of the topics whose names start with `begin` (see `sample-topics.ts`). Returns the totals of the
- * topics under `begin`, and of its largest child prefixes.
- * @param begin `prefix`, or a longer prefix of the caller's API key
+ * Visits a sample of the topics whose names start with `begin` (see `sample-topics.ts`). Returns the totals of all
+ * topics under `begin`, and the totals of each of the largest child prefixes.
+ * @param begin usually equals `prefix`. If the caller's API key covers only a part of `prefix`, `begin` is that part
  */
 async function sumUpRange(
   engine: Engine,

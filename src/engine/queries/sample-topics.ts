@@ -59,8 +59,8 @@ export async function sampleTopics(
 }
 
 /**
- * Returns the exact sums of the topics whose names start with `begin`. Null: the store keeps no sums for it, for
- * example because it does not end with a slash.
+ * Returns the exact sums of the topics whose names start with `begin`. Returns null if the store keeps no sums for
+ * `begin`, for example because `begin` does not end with a slash.
  */
 export async function storedSums(engine: Engine, begin: string): Promise<Sums | null> {
   return hasSums(begin) ? sumOfShards((await readSums(engine, `${begin}*`))()) : null;
@@ -80,7 +80,8 @@ export async function sampleRange(engine: Engine, begin: string, visit: (topic: 
   const others = isWhole ? [] : await Promise.all([namesOfChildren(engine, begin), lastFailed(engine, begin)]);
   const all = [...new Set([...names, ...others.flat()])];
   const loaded = await withTopics(engine, all, (topics) => topics.filter(({ isIdle }) => !isIdle));
-  // Merges `loaded` into the scan by name. The scan alone would miss the topics that are evicted while it runs.
+  // Visits both the resident topics and those in `loaded`, each once and in the order of their names. `topicScan` alone
+  // would miss a topic of `loaded` that is evicted before the scan reaches it.
   loaded.sort((a, b) => (a.name < b.name ? 1 : -1));
   await engine.topicScan.each((topic) => {
     while (loaded.length > 0 && loaded.at(-1)!.name <= topic.name) {
@@ -109,7 +110,8 @@ async function firstNames(engine: Engine, begin: string) {
 }
 
 /**
- * A skip scan: takes a few names of each child prefix, and then jumps past it. So a huge child cannot hide the others.
+ * Returns a few topic names of each child prefix of `begin`. Once the scan has enough names of a child, it skips the
+ * rest of that child. Otherwise one huge child could fill the sample.
  */
 async function namesOfChildren(engine: Engine, begin: string): Promise<readonly string[]> {
   const found: string[] = [];

@@ -1,7 +1,7 @@
 /**
- * Answers the search box, which takes a task id, a message id, or a part of a topic's name. The store has no index over
- * all topics, so a search reads a bounded number of them, the largest first, and reports what it has covered. See
- * docs/adr/0018-history-and-search.md.
+ * Answers the search box, which takes a task id, a message id, or a part of a topic's name. The store has no index of
+ * ids across topics. So a search looks for an id in a bounded number of topics, the largest first, and reports how many
+ * it has covered. See docs/adr/0018-history-and-search.md.
  */
 import type { SearchResult, TaskInfo, TaskState } from '../../api/queue.ts';
 import { ANSWER_BYTES, MESSAGE_ID_BYTES, SEARCH_RESULTS } from '../../core/bounds.ts';
@@ -21,13 +21,17 @@ import { summaryOf } from './topic-info.ts';
 
 export type KeyPrefixes = readonly string[] | null;
 
-/** The maximum number of topics that `largestTopics` returns: for tasks in any state, and for tasks in one state. */
+/**
+ * The maximum number of topics that `largestTopics` returns.
+ * - `anyState`: if the caller names no task state
+ * - `oneState`: if the caller names a state, such as `dead`
+ */
 const MAX_LARGEST = { anyState: 5_000, oneState: 200 };
 /** With at most this many active topics, a scan is short, so it bypasses the query cache. */
 const MAX_UNCACHED_TOPICS = 1_000;
 /**
- * The extra weight of a dead letter when a search ranks topics by size. A search for an id reads only the top topics,
- * and people often look for a failed task.
+ * When a search ranks topics by size, each dead letter counts as this many extra tasks. A search for an id reads only
+ * the top topics, and people often look for a failed task.
  */
 const DEAD_WEIGHT = 1_000;
 
@@ -39,7 +43,8 @@ const cachedScan = <T>(
 ) => (state.prefixes.sums.topics <= MAX_UNCACHED_TOPICS ? scan() : queryCache.share(JSON.stringify(query), scan, only));
 
 /**
- * Ranks a topic by its number of tasks in a state. For settled states, that number is an upper bound.
+ * Returns the number of a topic's tasks in `state`, for ranking. Topics keep no count for settled states such as
+ * `done`, so for those it returns an upper bound.
  * @param state undefined: all states, with extra weight for dead letters
  */
 function weightOf(topic: Topic, state: TaskState | undefined): number {
@@ -69,8 +74,8 @@ export const largestTopics = (engine: Engine, prefix: string, only: KeyPrefixes,
   });
 
 /**
- * Finds the topics whose names contain a text. Names that begin with the text are looked up in the active index, so
- * they are found even outside the sample.
+ * Finds the topics whose names contain `text`, among a sample of topics. It also looks up names that begin with `text`
+ * in the active index, so it finds those even if they are not in the sample.
  */
 async function matchTopicNames(engine: Engine, prefix: string, only: KeyPrefixes, text: string) {
   const topics: Topic[] = [];
@@ -134,7 +139,10 @@ async function searchText(
   return { tasks, topics, matchingTopics: nameMatches.count, ...nameMatches.coverage, searchedTopics };
 }
 
-/** The topics that have a row for a task id or a message id. It bypasses the cache, so that a search evicts no rows. */
+/**
+ * Returns the names of those `topics` that have a row for `text`, a task id or a message id. It reads the store
+ * directly, so that a search does not push other rows out of the cache.
+ */
 async function locateId({ store, loader }: Engine, topics: readonly Topic[], text: string): Promise<readonly string[]> {
   const id = parseTaskId(text);
   const messageId = id === null ? text : 'messageId' in id ? id.messageId : null;
@@ -148,8 +156,8 @@ async function locateId({ store, loader }: Engine, topics: readonly Topic[], tex
   // Removes duplicates, because a task can have a row under both its message id and its uid.
   const pointedTo = [...new Set(topicNamesOf(await store.read('message', keys)))];
   if (id === null || !('place' in id)) return pointedTo;
-  // Also reads the row whose key is encoded in the id (`place`). The lookup in `message` above misses a task that has
-  // never moved.
+  // This form of task id also says where the task was enqueued (`place`), so the code below reads that row in each
+  // topic. The table `message` alone is not enough, because it may have no row for a task that has never moved.
   const { uid, place } = id;
   const atPlace = async (topic: Topic): Promise<readonly string[]> => {
     if ('dueAt' in place)

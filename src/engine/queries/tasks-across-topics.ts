@@ -61,7 +61,7 @@ class Collector {
 
   /**
    * Keeps the newest `limit + 1` tasks. The extra task shows that there are more.
-   * @returns the change time of the oldest task that fits into the answer. Null: the answer has room for more tasks
+   * @returns the cutoff: the `changedAt` of the oldest task that fits into the answer. Null: the answer is not full yet
    */
   trim(): number | null {
     const sorted = [...this.tasks.values()].sort((a, b) => changedAt(b) - changedAt(a));
@@ -80,7 +80,7 @@ interface LogCursor {
   readonly topic: Topic;
   readonly tier: number;
   readonly after?: string;
-  /** The change time of the oldest task on the last page. Absent: the page was empty. */
+  /** The `changedAt` of the oldest task on the page that was last read from this log. Absent: that page was empty. */
   readonly reachedAt?: number;
 }
 
@@ -175,5 +175,5 @@ async function scan(engine: Engine, request: ScanTasksRequest, only: KeyPrefixes
   return answer(topicPage.after && `~${topicPage.after}`);
 }
 
-/** The counts of a topic by state. States of settled tasks have no count. */
+/** A topic's task counts by state. Settled states such as `done` have no count. */
 type Counts = Partial<Record<TaskInfo['state'], number>>;

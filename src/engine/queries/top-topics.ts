@@ -40,8 +40,8 @@ export async function describeFirst(
   limit: number,
   only: readonly string[] | null,
 ): Promise<readonly RankedTopic[]> {
-  // For `oldest`, applies `limit` only after reading the exact waits. The ranking is sorted by upper bounds of the
-  // waits, so even its last topic may have waited longest.
+  // For `oldest`, keeps all ranked topics here, and applies `limit` only after reading their exact waits. The ranking
+  // used estimates that can be too high, so even its last topic may turn out to have waited longest.
   const topics = sort === 'oldest' ? first[sort] : first[sort].slice(0, limit);
   const described = topics.map((topic) => describe(engine, topic));
   const waits = await longestWaits(engine, topics);

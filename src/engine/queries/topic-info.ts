@@ -19,13 +19,16 @@ import { frontOf, readySinceOf, waitingSince } from './longest-wait.ts';
 
 /** The number of topics that `busiest` returns. */
 const BUSIEST = 20;
-/** How many topics a list loads at once while a tenant is active. The tenant then waits behind few reads (Q10). */
+/**
+ * While a tenant is active, `topics` loads at most this many topics at once. Otherwise the tenant's calls would wait
+ * behind many reads (Q10).
+ */
 const LISTED_PER_STEP = 20;
 /** The maximum number of open task ids that `cursors` lists for each priority. */
 const OPEN_SHOWN = 100;
 /**
- * `cursors` sorts only this many ids from the start of `log.open`. These are the lowest open ids, because tasks get
- * their first lease in id order.
+ * To find the lowest open ids, `cursors` sorts only this many ids from the start of `log.open`. That is enough, because
+ * tasks join `log.open` at their first lease, and first leases go in id order.
  */
 const OPEN_SORTED = 10_000;
 
@@ -57,17 +60,18 @@ export async function prefix(engine: Engine, name: string): Promise<TopicInfo> {
 }
 
 /**
- * Reads the count rows of a prefix in this server's shards.
- * @returns a function that gives their current values. Call it before the next `await`, so that all values are from one
- * moment
+ * Reads the rows with the task counts of a prefix, one for each of this server's shards.
+ * @returns a function that returns the current rows. Call it before the next `await`, so that all counts are from the
+ * same moment
  */
 export async function readSums({ state, store, owns }: Engine, name: string): Promise<() => readonly PrefixCountRow[]> {
   const { prefixes, residents } = state;
   const keys = prefixes.in(name).filter((key) => owns('prefixCount', key));
   const resident = keys.map((key) => prefixes.find(key));
   const absent = keys.filter((_, index) => resident[index] === undefined);
-  // Pins the cache during the read. Otherwise a prefix could be loaded, changed and evicted meanwhile, and `rowOf`
-  // would return its outdated row from `stored`.
+  // Reads the rows of the prefixes that are not in memory, and pins the cache meanwhile. Without the pin, another call
+  // could load and change such a prefix, and the cache could evict it again. `rowOf` would then fall back to the
+  // outdated row in `stored`.
   const stored = absent.length === 0 ? [] : await store.read('prefixCount', absent).finally(residents.cache.pin().end);
   // If a prefix was evicted during the read, its old object in `resident` still has the latest sums.
   const rowOf = (key: (typeof keys)[number], index: number) =>
@@ -124,7 +128,10 @@ export const tiersWithWork =
   (tier) =>
     !topic.hasReady(null) || topic.hasReady(new Set([tier]));
 
-/** Whether a worker waits for the topic, or has asked for it recently. A worker for other priorities does not count. */
+/**
+ * Whether a worker waits for the topic, or has asked for it recently. A worker counts only if it asks for a tier that
+ * `isUseful` accepts: by default, a tier with ready tasks.
+ */
 export function areWorkersThere({ scheduler, env }: Engine, topic: Topic, isUseful = tiersWithWork(topic)): boolean {
   if (scheduler.workers.hasAsked(topic.name, isUseful, env.now())) return true;
   for (const { request } of scheduler.waiters.of(topic.name))

@@ -20,8 +20,8 @@ import { TopK } from '../util/top-k.ts';
  */
 const MAX_SLICE = { factor: 100, ms: 3 };
 /**
- * After a pause, a scan visits this many topics for each millisecond that other work took during the pause. So a scan
- * takes about a tenth of a busy server's time.
+ * Sizes the next slice of a scan: this many topics for each millisecond that other work ran during the last pause. With
+ * this value, a scan takes about a tenth of a busy server's time.
  */
 const TOPICS_PER_BUSY_MS = 250;
 /** How long a read may examine rows without a pause. */
@@ -102,9 +102,9 @@ export class TopicScan {
   }
 
   /**
-   * Yields between two steps of a long read. Only one paused read resumes in each slice of the step scheduler.
-   * So concurrent long reads delay other calls no more than a single read does.
-   * @param name the topic or prefix that the read is for. It identifies the tenant, because tenants take turns
+   * Yields between two steps of a long read. Paused reads queue up, and only one of them resumes each time the step
+   * scheduler runs. So many concurrent long reads delay other calls no more than a single read does.
+   * @param name the topic or prefix that the read is for. The name identifies the tenant, and tenants take turns
    * @returns how long other work ran during this pause, in milliseconds
    */
   async pause(name = ''): Promise<number> {
@@ -122,8 +122,8 @@ export class TopicScan {
   }
 
   /**
-   * Visits rows until `visit` returns true. It pauses first, and then every `ROWS_SLICE_MS`. It measures time instead
-   * of counting rows or bytes, because the cost of a search varies with the text by a factor of 20.
+   * Visits rows until `visit` returns true. Pauses before the first row, and then every `ROWS_SLICE_MS`. The pauses go
+   * by time rather than by rows or bytes, because one search text can cost 20 times as much as another.
    * @returns the index of the row for which `visit` returned true, or -1
    */
   async examine<R>(topic: string, rows: readonly R[], visit: (row: R) => unknown): Promise<number> {
@@ -141,8 +141,9 @@ export class TopicScan {
   }
 
   /**
-   * Visits all items. Unlike `examine`, it never fails, and pauses only once the event loop has been blocked for long.
-   * @param name see `pause`
+   * Visits all items, and pauses only if the event loop has been blocked for too long. Unlike `examine`, it does not
+   * check the caller's query time, so it never throws `busy`.
+   * @param name the topic or prefix that the work is for (see `pause`)
    */
   async visitAll<T>(name: string, items: Iterable<T>, visit: (item: T) => void): Promise<void> {
     const { monotonic, yieldToEventLoop } = this.#env;
@@ -156,7 +157,9 @@ export class TopicScan {
     }
   }
 
-  /** Caches the value for `readySince`, as found by a scan of all topics. */
+  /**
+   * Caches the time at which the oldest ready task became ready, for `readySince`. Call it after a scan of all topics.
+   */
   noteReadySince(since: number): void {
     this.#readySince = finite(since);
   }

@@ -12,9 +12,9 @@ const HOUR_MS = 3_600_000;
 const DAY_MS = 24 * HOUR_MS;
 
 /**
- * The size of the sample of a scope's latest work. `latestWork` adds ten-minute intervals, newest first, until the
- * sample holds `attempts` attempts or spans `withinMs`. A sample of fixed duration would show a slowdown late, because
- * the many earlier fast attempts would outnumber the few slow ones.
+ * The size of the sample of a topic's or prefix's latest work. `latestWork` adds ten-minute intervals, newest first,
+ * until the sample holds `attempts` attempts or spans `withinMs`. Without the limit on attempts, a slowdown would show
+ * late, because the many fast attempts before it would outnumber the first slow ones.
  */
 const LATEST = { attempts: 100, withinMs: TREND_MS };
 /**
@@ -30,7 +30,10 @@ const EARLIER = { attempts: 20, withinMs: 12 * HOUR_MS };
  */
 type Step = Sample & { readonly startsAt: number; readonly weight?: number };
 
-/** The summed events of several intervals. `from` and `to` are the starts of the first and the last with attempts. */
+/**
+ * The summed events of several intervals. Only intervals with attempts set the time range: `from` is the start of the
+ * earliest such interval, and `to` the start of the latest.
+ */
 type Work = ScopeEvents & { readonly from: number; readonly to: number };
 
 /**
@@ -65,8 +68,8 @@ async function trendsOf(engine: Engine, day: Ring, week: Ring): Promise<Trends> 
   const pastSteps = await byScope(day, (step) => step.startsAt < todayFrom && hasRuns(step));
   const pastHours = await byScope(week, (step) => step.startsAt < todayFrom && hasRuns(step));
   const latest = [...today.values()].flatMap((steps) => latestWork(steps, lastEnded, LATEST.attempts) ?? []);
-  // A newcomer is a topic or prefix without attempts recorded before today, for example because it was too quiet.
-  // `trendOf` compares a newcomer with its longest prefix in `pastHours`.
+  // A newcomer is a topic or prefix with no recorded attempts before today, for example because it was too quiet. It
+  // has no baseline of its own. So `trendOf` uses the longest prefix of its name that has one in `pastHours`.
   const newcomers = latest.filter(({ scope }) => !pastHours.has(scope));
   const nearestFirst = [...pastHours.keys()].filter(isPrefix).sort((a, b) => b.length - a.length);
   const trendOf = (recent: LatestWork): readonly Trend[] => {
@@ -96,8 +99,8 @@ const hasRuns = ({ run }: ScopeEvents): boolean => run.length > 0;
  * @returns undefined if no interval has a finished attempt
  */
 function latestWork(all: readonly Step[], lastEnded: number, enough: number): LatestWork | undefined {
-  // Leaves out the current interval, because it has only partly passed and one batch could dominate it. But if no
-  // complete interval within `LATEST.withinMs` has attempts, the sample uses the current interval.
+  // Prefers complete intervals, because one batch could dominate the interval that is still running. Includes the
+  // running interval only if no complete one within `LATEST.withinMs` has attempts.
   const ended = all.filter(({ startsAt }) => startsAt <= lastEnded);
   const steps = ended.some((step) => hasRuns(step) && step.startsAt > lastEnded - LATEST.withinMs) ? ended : all;
   const newestFirst = steps.toSorted((a, b) => b.startsAt - a.startsAt);
@@ -108,10 +111,11 @@ function latestWork(all: readonly Step[], lastEnded: number, enough: number): La
   let attempts = 0;
   for (const step of newestFirst) {
     if (attempts >= enough || step.startsAt <= lastRunAt - LATEST.withinMs) break;
-    // Scales down the oldest interval, so that its many fast attempts cannot hide later slow ones. If 10 attempts are
-    // still needed and the interval has 1,000, its weight is 0.01.
-    // If the work is finished (no task is ready or leased), the weight stays 1. The last tasks of a job are often slow,
-    // and would look like a slowdown if they dominated the sample.
+    // While tasks are still ready or leased, scales the sample's oldest interval down to the attempts still needed. If
+    // 10 are needed and the interval has 1,000, its weight is 0.01. Otherwise its many fast attempts could hide later
+    // slow ones.
+    // A finished job gets no scaling. Its last tasks are often slow, and would look like a slowdown if they dominated
+    // the sample.
     const weight = ready + leased > 0 && attempts > 0 ? Math.min(1, (enough - attempts) / attemptsOf(step)) : 1;
     latest.push({ ...step, weight });
     attempts += attemptsOf(step);
@@ -119,8 +123,9 @@ function latestWork(all: readonly Step[], lastEnded: number, enough: number): La
   const work = workOf(latest);
   if (ready + leased > 0 || lastRunAt >= stepOf('7d', lastEnded))
     return work.from > lastEnded - LATEST.withinMs ? { ...work, steps: latest } : work;
-  // Extends the sample of a finished job back to the start of its first hour, because `nearestHours` uses whole hours.
-  // Otherwise the trend would compare the end of today's job with all of yesterday's job.
+  // The job has finished, and `nearestHours` will build its baseline from whole hours. So the sample is extended back
+  // to a full hour too: a sample that began at 9:20 now begins at 9:00. Otherwise the trend would compare only the end
+  // of today's job with all of yesterday's job.
   return workOf(steps.filter(({ startsAt }) => startsAt >= stepOf('7d', work.from)));
 }
 

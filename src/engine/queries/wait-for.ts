@@ -27,9 +27,11 @@ export async function waitForTask(
     const found = state.topic(checkTopic(name));
     return isSettledState(stateOf(found, find(state, found, id, env.now()), env.now()));
   };
-  // For a settled task, `check` does not wait for the commit (`needsCommit`), because `getTask` below does.
+  // The second argument (`needsCommit`) skips the wait for a commit if the task is settled. That is safe, because
+  // `getTask` below waits for a commit before the caller gets the answer.
   const check = () => engine.execute(isSettled, (settled) => !settled);
-  // Calls `getTask` only after the wait. A parsed task held during the wait would use memory outside any budget (Q10).
+  // The wait checks only the task's state, and `getTask` parses the task afterwards. Otherwise each waiting call would
+  // hold a parsed task in memory that no budget counts (Q10).
   await events.until(name, [String(id).slice(0, ULID_LENGTH)], ms, signal, check, Boolean);
   if (signal?.reason === UNWANTED) throw UNWANTED;
   return getTask(engine, name, id);

@@ -43,7 +43,8 @@ export async function watchLeases(
   const unknown: EndedLease[] = [];
   for (const text of new Set(leaseIds)) {
     const token = parseLeaseToken(text);
-    // Reports a lease as lost if its topic is known to have no tasks. So forged ids cannot load topics (Q10).
+    // Reports a lease as lost at once if its id is malformed, or if its topic is known to have no tasks. Otherwise
+    // forged lease ids could make the server load any number of topics (Q10).
     if (token !== null && isTopic(token.place.topic) && !engine.hasNoTasks(token.place.topic))
       watched.push({ ...token, text });
     else unknown.push({ leaseId: text, ...LOST });
@@ -68,7 +69,7 @@ export async function watchLeases(
 }
 
 /**
- * Finds the watched leases that have ended. It returns only some of them if their rows or `detail` texts are large.
+ * Finds the watched leases that have ended. If their rows or `detail` texts are large, returns only the first few.
  * @returns null if another server now owns one of the topics
  */
 function endedAmong({ state, leases, owns }: Engine, watched: readonly Watched[]): readonly EndedLease[] | null {
@@ -78,7 +79,8 @@ function endedAmong({ state, leases, owns }: Engine, watched: readonly Watched[]
   );
   const ended = withinBytes(
     watched.filter((_, index) => !isHeld[index]),
-    // Assumes the largest row size of all logs, because the task may have moved to any log, with a larger payload.
+    // Estimates the task's size as the largest row size in any log of its topic. The task may have moved to another
+    // log, and its payload may have grown.
     ({ place }) => Math.max(0, ...state.topic(place.topic).logs.map((log) => largeBytesAt(log, log.trimmed))),
   );
   const all = forAll(ended, ({ text, place }) => ({ leaseId: text, ...whyEnded(state, state.get('task', place)) }));

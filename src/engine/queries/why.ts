@@ -142,7 +142,8 @@ const leasesOf = (engine: Engine, topic: Topic): Blocker['leases'] =>
 
 function nothingReady(topic: Topic): Blocker {
   const { delayed, leased, dead } = topic.counts();
-  // Checks the delayed tier and each log's open tasks, where retries with a short back-off wait.
+  // Collects the next due time of each log. Delayed tasks wait in the delayed tier, but retries with a short back-off
+  // wait among the open tasks of their own log.
   const dueTimes = topic.logs
     .flatMap((log) => (log.tier === DELAYED_TIER ? log.wakeAt : log.delayed > 0 ? log.open?.earliest() : null) ?? [])
     .filter((at) => at < HELD);
@@ -158,7 +159,10 @@ function nothingReady(topic: Topic): Blocker {
   };
 }
 
-/** An upper bound for the ready tasks that a log hands out before this one. See `nextTask` in `commands/lease.ts`. */
+/**
+ * Returns an upper bound for the number of ready tasks that the log hands out before `task`. See `nextTask` in
+ * `commands/lease.ts`.
+ */
 function aheadInLog(
   state: State,
   { topic, tier, ready, leased, delayed, open, scanCursor, nextId }: Log,
@@ -166,7 +170,7 @@ function aheadInLog(
 ): number {
   const retries = Math.max(0, (open?.size ?? 0) - leased - delayed);
   if (task.id >= scanCursor) return Math.min(ready - 1, task.id - scanCursor + retries);
-  // A retry waits behind the new tasks that became ready before it.
+  // Below the scan cursor, `task` is a retry. It waits behind any never-leased tasks that became ready before it.
   const head = scanCursor < nextId ? state.get('task', { topic: topic.name, tier, id: scanCursor }) : null;
   const isBehindHead = !topic.settings.ordered && head !== null && head.changedAt <= task.changedAt;
   return (open?.firstRetry === task.id ? 0 : retries - 1) + (isBehindHead ? ready - retries : 0);
@@ -241,7 +245,10 @@ function limitBlocker(
   }
 }
 
-/** The blocker of a task that is not ready. @param refusal why a redrive would refuse the task */
+/**
+ * Explains why a task that is not ready cannot be leased.
+ * @param refusal for a dead letter, why a redrive would refuse it. Null otherwise
+ */
 function stateBlocker({ name }: Topic, task: TaskInfo, refusal: string | null): Blocker {
   const { id, state, attempt, maxAttempts, dueAt, leaseUntil } = task;
   const reason = task.reason === null ? '' : ` (${task.reason})`;

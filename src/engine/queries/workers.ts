@@ -122,7 +122,8 @@ export async function endLeases(
     if (lease.worker === worker && (only === null || mayUse(only, lease.topic))) leased.push(lease);
   });
   await expireLeases(engine, leased, (row) => row.worker === worker && row.leasedAt! <= leasedUntil);
-  // Waits for a commit even if no lease was found: a lease may be absent due to a settlement that is not durable yet.
+  // Waits for a commit even if no lease was found. The scan above does not see a lease whose settlement is not durable
+  // yet. If that settlement is rolled back, the lease exists again, and `checkRollback` fails the call.
   await engine.execute(checkRollback);
   if (isRecovering) throw new QueueError('busy', 'The server is still loading the leases of its topics. Try again.');
 }

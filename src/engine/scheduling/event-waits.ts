@@ -4,13 +4,15 @@
 import { type Environment, whenOver } from '../../api/environment.ts';
 import { addTo, deleteFrom } from '../util/set-index.ts';
 
-/** Delays a woken call. One event can wake thousands, which must not all run in one turn of the event loop (Q10). */
+/**
+ * Makes a woken call wait for its turn. One event can wake thousands of calls, which must not all run at once (Q10).
+ */
 type Turn = (topic: string) => Promise<void>;
 
 interface Waiter {
   /**
-   * Null once the call is woken, so that later events skip it. Resolving a promise again is slow, and a purge can fire
-   * 1,000 events for one call.
+   * Resolves the promise that the call waits on. It is set to null after the first event, because resolving a promise
+   * again is slow, and a purge can fire 1,000 events for one call.
    */
   wake: (() => void) | null;
 }
@@ -33,7 +35,7 @@ export class EventWaits {
   /**
    * Calls `read` now and after each of the events, until `isDone` accepts the value, the time is over, or the caller
    * aborts.
-   * @param topic identifies the tenant
+   * @param topic decides in which tenant's queue the woken call waits for its turn
    * @param timeoutMs null: no time limit
    * @returns the last value that was read
    */

@@ -14,15 +14,15 @@ import type { GroupCommit } from '../writing/group-commit.ts';
 
 const LEASE_GRACE_MS = 10_000;
 /**
- * Limits how long repeated outages can keep an overdue lease alive. A *working second* has a successful commit, so the
- * worker could have extended its lease then. Once a lease has been overdue for this many working seconds, further
- * outages give it no grace. Otherwise a dead worker would keep its task for as long as the store is flaky.
+ * An overdue lease gets no more grace for outages after this many *working seconds*. A working second is a second with
+ * a successful commit, in which a live worker could have extended its lease. Without this limit, a dead worker would
+ * keep its task for as long as the store is flaky.
  */
 const WORKING_SECONDS = 40;
 /**
- * The completion scanner's limit. It is larger than `WORKING_SECONDS` by two grace periods, so that the lease reaper
- * handles an overdue lease first. The reaper may sleep until a grace period ends. With the same limit for both, the
- * scanner could report the lease as stalled while the reaper still sleeps.
+ * Replaces `WORKING_SECONDS` when the completion scanner checks a lease. It is two grace periods longer, because the
+ * lease reaper may sleep until a grace period ends. With equal limits, the scanner could report a lease as stalled
+ * while the reaper is still asleep.
  */
 export const SCANNER_WORKING_SECONDS = WORKING_SECONDS + (2 * LEASE_GRACE_MS) / 1_000;
 /** The size limit of each of the caches `#refusedAt` and `#evictedAt`. */
@@ -48,8 +48,9 @@ export class LeaseGrace {
     },
   });
   /**
-   * A fallback for leases that `#refusedAt` has evicted: the time of each topic's last evicted entry. Without it, a
-   * flood of forged lease ids could push real leases out of `#refusedAt`, and end their grace early (Q10).
+   * When `#refusedAt` evicts a lease, this cache keeps the lease's time under its topic. All leases of that topic
+   * without an entry in `#refusedAt` then use this time. Without this fallback, a flood of forged lease ids could evict
+   * real leases, and end their grace early (Q10).
    */
   readonly #evictedAt = new LRUCache<string, number>(cacheLimit());
   /** The times of the last durable commits that were at least a second apart, the oldest first. */
@@ -69,8 +70,9 @@ export class LeaseGrace {
     const takenAt = this.#takenAt.get(shard) ?? NEVER;
     const dueAt = dueTime(row) ?? NEVER;
     const refusedAt = this.#refusedAt.peek(`${row.leaseId}.${row.topic}`) ?? this.#evictedAt.get(row.topic) ?? NEVER;
-    // Gives no restart or failover grace to a long-overdue lease. An owner does not know of earlier grace periods, so
-    // repeated failovers or restarts could keep the lease alive for ever.
+    // A lease that was long overdue at the restart or failover gets grace only if a report on it has failed
+    // (`refusedAt`). Otherwise repeated restarts could keep the lease alive for ever, because each new owner would
+    // grant a fresh grace period.
     const isAbandoned = dueAt + SETTLE_RETRY_MS < Math.max(takenAt, this.#restartedAt);
     if (isAbandoned) return refusedAt + LEASE_GRACE_MS;
     const outageAt = this.#commits.isLate ? this.#env.now() : Math.max(this.#outageAt, this.#stalledAt());

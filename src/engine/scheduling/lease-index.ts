@@ -32,7 +32,7 @@ interface PinnedTopic {
 }
 
 export class LeaseIndex {
-  /** Like `pinnedBytesOf`, for all keys together. A topic counts once, however many keys have leases in it. */
+  /** The memory of all API keys' leases, plus that of their topics. A topic counts once, even if keys share it. */
   pinnedBytes = 0;
   readonly #byLog = new Map<Log, Map<number, Lease>>();
   readonly #byKey = new Map<string, Holdings>();
@@ -94,16 +94,17 @@ export class LeaseIndex {
   }
 
   /**
-   * Counts the leases, at most `mostPerKey` for each API key. It omits topics that a new owner has not loaded yet,
-   * because their keys are unknown.
+   * Counts the leases, but no more than `mostPerKey` of each API key. Leases in topics that a new owner has not loaded
+   * yet are not counted, because their API keys are unknown.
    */
   count(mostPerKey: number): number {
     return this.#size - (this.#size > mostPerKey ? this.#beyond('count', mostPerKey) : 0);
   }
 
-  /** Sums up the pinned bytes that each API key has beyond `most`. */
+  /** Returns by how many bytes the API keys exceed a limit of `most` pinned bytes each, summed over all keys. */
   pinnedBytesBeyond(most: number): number {
-    // A shared topic counts for each of its keys, so the sum can be too high. `pinnedBytes - most` caps it.
+    // `#beyond` can be too high, because it counts a shared topic once for each key. So the result is capped at
+    // `pinnedBytes - most`, in which each topic counts once.
     return this.pinnedBytes > most ? Math.min(this.pinnedBytes - most, this.#beyond('bytes', most)) : 0;
   }
 

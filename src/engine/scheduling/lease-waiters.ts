@@ -63,7 +63,7 @@ const ANY_TIER = tierBits(null);
 const tiersOf = ({ request }: Waiter): number => tierBits(request.tiers);
 
 /**
- * A flag in the bit sets of `#exhausted`, above the bits of the tiers. It says that a group's waiters are all woken.
+ * An extra bit for the values of `#exhausted`, above the tier bits. If it is set, all waiters of the group are woken.
  */
 const ALL_WOKEN = 1 << TIERS;
 
@@ -81,8 +81,8 @@ export class LeaseWaiters {
   /** The waiters that the running `serve` has tried. No topic wakes them again during that run. */
   readonly #tried = new Set<Waiter>();
   /**
-   * Caches, for each group, the tiers (a bit set) in which no waiter is left to wake. Without this cache, each of 1,000
-   * ready topics would walk over the same waiters (Q10). Adding or serving a waiter clears it.
+   * Maps a group to the tiers (a bit set) in which it has no waiter left to wake. `offer` skips such groups. Otherwise
+   * 1,000 ready topics would each walk over the same waiters (Q10). Adding or serving a waiter clears the map.
    */
   readonly #exhausted = new Map<Group, number>();
   /** Caches the bit set of the tiers that each group asks for. It is cleared whenever a waiter comes or goes. */
@@ -107,7 +107,10 @@ export class LeaseWaiters {
     return this.#all.keys();
   }
 
-  /** Yields the waiters, and ends even if new ones keep arriving. Unlike a copy, it keeps no ended waiter alive. */
+  /**
+   * Yields at most as many waiters as exist now, so a loop over them ends even if new ones keep arriving. Copying them
+   * to an array would do that too, but would keep removed waiters in memory.
+   */
   current(): Iterable<Waiter> {
     return this.#all.keys().take(this.size);
   }
@@ -195,7 +198,7 @@ export class LeaseWaiters {
     if (isAffected === undefined) this.#markExhausted(groups, ALL_WOKEN);
   }
 
-  /** Like `wakeFor`, but wakes only the first waiter. @returns whether others match */
+  /** Wakes the first waiter that selects a topic and passes `isAffected`. @returns whether more such waiters exist */
   wakeFirstFor(topic: string, isAffected: (request: CheckedLease) => boolean): boolean {
     let hasWoken = false;
     for (const waiter of this.of(topic)) {

@@ -35,8 +35,9 @@ const treesOf = (topic: Topic): number => topic.readyTiers << (allowsPrefetch(to
 const rankIn = (topic: Topic, tree: number): number => Math.max(topic.rank, topic.find(tree % TIERS)?.rank ?? 0);
 
 /**
- * Returns a topic's logs in `tiers`. A lease call for `tiers` uses up the round-robin turns of only these logs.
- * @returns null if the call uses the whole topic's turns: the topic is ordered, or has no ready tasks outside `tiers`
+ * Returns a topic's logs in `tiers`. A lease call for those tiers uses up the round-robin turns of these logs only.
+ * @returns null if the call uses up the whole topic's turns instead. That happens if the topic is ordered, or has no
+ * ready tasks outside `tiers`
  */
 function logsWithin({ logs, settings }: Topic, tiers: Selection['tiers']): readonly Log[] | null {
   if (tiers === null || settings.ordered) return null;
@@ -44,7 +45,7 @@ function logsWithin({ logs, settings }: Topic, tiers: Selection['tiers']): reado
   return excludesAny ? logs.filter(({ tier }) => tiers.has(tier)) : null;
 }
 
-/** The round-robin turns that a topic has left for calls on these tiers. At least 1. */
+/** How many more turns in a row a topic gets in lease calls for `tiers`, before it goes to the back. At least 1. */
 export function turnsLeft(topic: Topic, tiers: Selection['tiers']): number {
   const taken = (logsWithin(topic, tiers) ?? [topic]).map(({ turnsTaken }) => turnsTaken);
   return Math.max(1, topic.settings.weight - Math.max(0, ...taken));

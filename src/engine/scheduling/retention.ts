@@ -32,7 +32,7 @@ const trimTime = (log: Log, { at, spanMs }: TrimMark): number =>
   at + Math.max(spanMs, windowMs(log)) + log.topic.settings.retentionMs;
 
 /**
- * How far into the future an open trim mark's window is extended. Settlements in that time need not update the mark.
+ * An open trim mark's window is extended up to this far beyond now, so that the next settlements need not update it.
  */
 const SPAN_STEP_MS = 10_000;
 const spanUntil = (log: Log, at: number, now: number): number =>
@@ -45,8 +45,8 @@ function hasOpenMark(log: Log, settledAt: number): boolean {
 }
 
 /**
- * Between the cursors, only segments that lie wholly below this id may be deleted. So the segment of the log's last
- * task stays, even if all its tasks are settled. A load would take the absence of that task for damage.
+ * Limits deletions between a log's cursors: a segment (run of ids) there may be deleted only if it lies wholly below
+ * the returned id. That protects the log's last task, even if it is settled. A load would report its absence as damage.
  */
 export const keptFrom = ({ scanCursor, nextId }: Pick<Log, 'scanCursor' | 'nextId'>): number =>
   Math.min(scanCursor, nextId - 1);
@@ -88,8 +88,8 @@ export class Retention {
   storedMarks(log: Log, now: number): readonly TrimMark[] {
     const text = log.trimMarks ?? (log.completionCursor > log.trimmed ? `[${now},0]` : null);
     if (text === null) return NO_MARKS;
-    // Closes the last trim mark if its time window has ended. Otherwise the next settlement would move the open mark
-    // forward in time, and delay the deletion of its tasks.
+    // Closes the last trim mark if its time window has ended. If the mark stayed open, the next settlement would move
+    // it to a later time, and its tasks would be deleted late.
     return this.#closed(log, parseMarks(text, now), now);
   }
 
@@ -162,7 +162,10 @@ export class Retention {
     this.#state.undo.set(log, 'marks', marks.length === 0 ? NO_MARKS : marks);
   }
 
-  /** Returns the marks, with the last one opened or extended to cover `now`. Opens none if no task can be deleted. */
+  /**
+   * Returns the log's trim marks, changed so that an open mark covers `now`. It extends the open mark, or adds a new
+   * one. It adds none if a mark would have no tasks to delete.
+   */
   #opened(log: Log, now: number, id: number): readonly TrimMark[] {
     const { marks } = log;
     const last = marks.at(-1);
@@ -176,7 +179,8 @@ export class Retention {
       log.completionCursor > log.trimmed || this.#hasSegmentsBetweenCursors(log) || this.#lacksSegmentOf(log, mark, id);
     if (!isNeeded) return marks;
     // Each mark takes memory, and a topic with leases cannot be evicted to free it (Q10). So if memory is tight, the
-    // new mark replaces the last one, which only delays some deletions. The first mark is never replaced.
+    // new mark of such a topic replaces the last one. That only delays some deletions. The first mark is never
+    // replaced.
     const mustNotGrow = marks.length > 1 && log.topic.hasLeases && this.#isTightOnLeases();
     return mustNotGrow ? marks.with(-1, { ...mark, kept: last!.kept }) : marks.concat(mark);
   }
@@ -189,8 +193,8 @@ export class Retention {
   }
 
   /**
-   * Whether a settled task's segment must be added to the mark's `kept`. The completion cursor's segment needs no
-   * entry, because it is deleted only through `TrimMark.to`.
+   * Whether the segment of the settled task `id` must be added to `mark.kept`, which protects it from early deletion.
+   * Only segments above the completion cursor's segment need that. The others are deleted only up to `TrimMark.to`.
    */
   #lacksSegmentOf(log: Log, mark: TrimMark | undefined, id: number): boolean {
     const segment = this.#segmentOf(id);

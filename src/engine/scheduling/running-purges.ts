@@ -34,7 +34,8 @@ export class RunningPurges {
       this.#topics += batch.length;
       const topics = await select(batch).finally(() => (this.#topics -= batch.length));
       this.#topics += topics.length;
-      // Waits for all purges even if one fails. Otherwise one could begin after the answer, and cancel newer tasks.
+      // Waits for all purges even if one fails. Otherwise a queued purge could begin after the caller has got the
+      // error, and cancel tasks that were enqueued since.
       await allFinished(topics.map((topic) => purge(topic).finally(() => this.#topics--)));
     }
   }

@@ -24,7 +24,7 @@ export interface Timers {
   readonly tasks: TimerQueue<string>;
   /** Delayed tasks are due. */
   readonly delayed: TimerQueue<string>;
-  /** Starts the task expirer: the time to live of a never-leased task may be over. */
+  /** A task that still waits for its first lease may have expired. These timers start the task expirer. */
   readonly waiting: TimerQueue<string>;
   /** The log trimmer has work: it must close a trim mark, or delete tasks whose retention is over. */
   readonly trims: TimerQueue<string>;
@@ -42,10 +42,7 @@ export interface DelayedRun {
   cursor: KeyOf<'delayed'> | null;
 }
 
-/**
- * The events that the engine reports to the queue. Each `…Due` event has the topics whose timers of that kind have
- * fired.
- */
+/** The events that the engine reports to the queue. A `…Due` listener gets the topics in which that work is due. */
 export interface Listeners {
   /** @param task the row as it was during the lease */
   leaseEnded(task: TaskRow): void;
@@ -99,7 +96,10 @@ export class Scheduler {
   readonly workers = new RecentWorkers();
   /** The running promotions of delayed tasks, by topic. */
   readonly runs = new Map<string, DelayedRun>();
-  /** The topics that leases skip, because their rows were unavailable. Unlike `timers`, these survive an eviction. */
+  /**
+   * The topics that lease calls skip for now, because their rows were unavailable. Unlike the entries of `timers`, an
+   * entry stays when its topic is evicted.
+   */
   readonly #backoffs: TimerQueue<string>;
   readonly #topics: ReadonlyMap<string, Topic>;
   readonly #env: Pick<Environment, 'monotonic' | 'now' | 'random'>;
@@ -126,17 +126,17 @@ export class Scheduler {
       env.timer(KNOBS.peerOfferMs, () => {
         // Undefined if the topic was evicted meanwhile. `Feeder.onEvicted` has then woken the waiting calls.
         const topic = topics.get(name);
-        // The peer may not lease all tasks, so this wakes up to two more waiting calls. Each woken peer repeats this,
-        // so the number of notified peers doubles every `KNOBS.peerOfferMs`.
+        // Another server (a peer) was told of the topic's tasks, but may have left some. So this offers the topic twice
+        // more. Each peer that is woken does the same, so the number of woken peers doubles every `KNOBS.peerOfferMs`.
         if (topic !== undefined) [topic, topic].forEach(offerAgain);
       });
     };
-    // Waits for the woken call's decision before it offers the topic again. Otherwise each waiting call would wake, and
-    // hit the same cache miss.
+    // Handles a woken call that must first load rows. The topic is offered to other calls only after that call has
+    // decided. Otherwise each waiting call would wake, and hit the same cache miss.
     const undecided = async (topic: Topic, hasLeased: Promise<boolean>): Promise<void> => {
       if (await within(env, KNOBS.wokenCallMs, hasLeased, false)) offerAgain(topic);
-      // Wakes all of the topic's waiters once, because the woken call was too slow or leased nothing. `offerAgain`
-      // could loop for ever among waiters that cannot lease from this topic.
+      // The woken call was too slow or leased nothing, so this wakes all of the topic's waiters once. With
+      // `offerAgain`, waiters that cannot lease from the topic could keep waking each other for ever.
       else if (topic.isServed && this.isLeasable(topic, null)) this.waiters.wakeFor(topic.name);
     };
     this.waiters = new LeaseWaiters({ woken: on.woken, offerAgain, toldPeer, undecided });
@@ -163,7 +163,10 @@ export class Scheduler {
     this.offer(topic);
   }
 
-  /** Like `update`, after a load or a rollback. It also sets the timer for delayed tasks, which may be missing then. */
+  /**
+   * Recomputes a topic's timers and readiness after a load or a rollback. Unlike `update`, it also sets the timer for
+   * delayed tasks.
+   */
   restore(topic: Topic): void {
     const log = topic.find(DELAYED_TIER);
     if (log?.wakeAt != null && log.delayed > 0 && topic.damage === null) this.addDelayed(topic, log.wakeAt);
@@ -249,8 +252,9 @@ export class Scheduler {
     let waitingAt = Number.POSITIVE_INFINITY;
     for (const { open, wakeAt, expiries, scanCursor, nextId } of logs) {
       if (open !== null) openAt = Math.min(openAt, open.nextAt);
-      // `wakeAt` is when a waiting task may next expire. If the log tracks expiry times per block of ids (`expiries`),
-      // each run of the task expirer must check all blocks. Rounding up to a tick then limits how often it runs.
+      // `wakeAt` is when a waiting task may next expire. If the log has `expiries` (an expiry time for each block of
+      // ids), each run of the task expirer must check all blocks. So `wakeAt` is then rounded up to a tick, to make
+      // runs rarer.
       if (wakeAt !== null && scanCursor < nextId)
         waitingAt = Math.min(waitingAt, expiries === null ? wakeAt : nextTick(wakeAt));
     }

@@ -1,6 +1,6 @@
 /**
- * Tracks the services that sleep in the middle of their work. Each sleep has its own system timer. The completion
- * scanner repairs lost timers, and it sleeps here too, so it must not depend on a timer that others share.
+ * Tracks the services that sleep in the middle of their work. Each sleep has its own system timer, not a shared one.
+ * The completion scanner sleeps here too: if a shared timer were lost, the scanner would never wake to repair it.
  */
 import type { Environment } from '../../api/environment.ts';
 import { isOverdue } from '../scanner-protocol.ts';

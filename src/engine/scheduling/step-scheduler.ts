@@ -18,8 +18,10 @@ import { KNOBS } from '../../core/knobs.ts';
 import { nextTurn, type Runtime, restAfter } from '../../core/runtime.ts';
 
 /**
- * How long steps may run before ordinary calls get the event loop: `besideTenants` while a tenant is active, otherwise
- * `usual`. On a busy server, a slice grows to half the time that calls took since the last slice, up to `max`.
+ * The length of a slice: how long steps may run before ordinary calls get the event loop.
+ * - `besideTenants`: while a tenant is active.
+ * - `usual`: at other times.
+ * - `max`: the upper limit on a busy server, where a slice grows to half the time that calls took since the last slice.
  */
 const SLICE_MS = { besideTenants: 1, usual: 20, max: 50 };
 
@@ -44,8 +46,8 @@ export class StepScheduler {
   }
 
   /**
-   * Whether steps are much smaller than usual, so that the calls of an active tenant wait less. On a remote store only
-   * steps with large rows shrink (see `bytes`), because each step costs a round trip.
+   * Whether steps get a lower row limit, so that the calls of an active tenant wait less. Always false on a remote
+   * store, where more steps would mean more round trips. There, only the limit `bytes` is lowered.
    */
   get areShort(): boolean {
     return !this.#isRemote && (this.#env.isTenantActive?.() ?? false);
@@ -72,7 +74,10 @@ export class StepScheduler {
     return new Promise((resolve) => this.#line.add(name, resolve));
   }
 
-  /** Like `turn`, for a step that has loaded its rows. It goes first, because it blocks eviction while it waits. */
+  /**
+   * Waits until a step that has loaded its rows may run. Such a step goes before those that wait in `turn`, because its
+   * rows cannot be evicted while it waits.
+   */
   resume(): Promise<void> {
     this.#add();
     return new Promise((resolve) => this.#loaded.push(resolve));

@@ -1,6 +1,6 @@
 /**
- * A timer queue runs any number of timers on one system timer. Each key has at most one timer. If it is set twice, the
- * earlier time wins.
+ * A timer queue runs any number of timers on one *system timer*: a single callback of `env.timer`. Each key has at most
+ * one timer. If a key's timer is set twice, the earlier time wins.
  */
 
 import TinyQueue from 'tinyqueue';
@@ -56,8 +56,9 @@ export class TimerQueue<K> {
   }
 
   /**
-   * A token for the system timer if it is overdue, otherwise null. The rescuer compares the tokens of two checks. The
-   * same token means a lost timer. Different tokens only mean that the server is busy.
+   * Returns an object that identifies the system timer if that timer is overdue, otherwise null. The rescuer checks
+   * twice. If it gets the same object both times, the timer is lost. Different objects only mean that the server is
+   * busy.
    */
   get overdueSystemTimer(): object | null {
     return isOverdue(this.#armedAt, this.#env.now()) ? this.#cancel : null;

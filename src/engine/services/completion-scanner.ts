@@ -29,15 +29,16 @@ import { PeriodicJob } from './periodic-job.ts';
 import { changeSlice, ownedSlices } from './scanner-progress.ts';
 import type { Service, ServiceContext } from './service.ts';
 
-/** The pause before the first page, and after a failed page. If `intervalMs` is shorter, that is the pause. */
+/** The pause before the first page and after a failed page, unless the option `intervalMs` is shorter. */
 const START_DELAY_MS = 10_000;
 
-/** The cost of one query against `rowsPerSecond`. A query takes about the CPU time of this many rows of a page. */
+/** The scanner's budget (`rowsPerSecond`) counts one query as this many rows, which take about the same CPU time. */
 const QUERY_ROWS = 10;
 
 /**
- * The cost of one query for tasks against `rowsPerSecond`. A large row counts as several. The bytes are capped, because
- * a damaged `largeBytes` would otherwise make the scanner sleep for days.
+ * Returns how many rows a query for tasks counts against the budget `rowsPerSecond`. A large row counts as several. The
+ * bytes are capped, because `rowBytes` comes from a checkpoint, where a damaged value could make the scanner sleep for
+ * days.
  */
 const costOfQuery = (rows: number, rowBytes: number): number =>
   Math.ceil(Math.max(QUERY_ROWS, rows, Math.min(rows * rowBytes, MAX_PAYLOAD_BYTES.max) / KNOBS.largeRowBytes));
@@ -60,7 +61,9 @@ export class CompletionScanner implements Service {
   readonly #job: PeriodicJob;
   /** The rows read for the current page. They are added to `counters.scannedRows` only when the page is finished. */
   #pageRows = 0;
-  /** When the scan failed, for each slice whose latest page has failed. */
+  /**
+   * For each slice of the checkpoint table whose latest page failed: the time of that failure, by the slice's number.
+   */
   readonly #failedAt = new Map<number, number>();
 
   constructor(context: ServiceContext, options: ScannerOptions, rescuers: Rescuers) {
@@ -108,13 +111,13 @@ export class CompletionScanner implements Service {
     const after = progress.afterTopic === '' ? null : progress.afterTopic;
     const startedAt = after === null ? env.now() : progress.startedAt;
     const { rows, next } = await store.checkpoints.page(progress.shard, after, KNOBS.scannerPageRows);
-    // Charges the budget for the page's row limit, unless this is the last page. `rows.length` would be too low,
-    // because it omits some rows that the store has read, such as settings.
+    // Counts each page except the last as a full page against `rowsPerSecond`. `rows.length` would be too low, because
+    // the store also reads rows that it does not return, such as topic settings.
     await this.#spend(next === null ? rows.length : KNOBS.scannerPageRows);
     const scannedLogs = await this.#scanLogs(rows.filter(isActive));
     if (scannedLogs.length > 0) await this.#rescuers.rescue(scannedLogs);
-    // Checks this server's timers after the last page of a slice. `rescue` checks them too, but never runs on a server
-    // without active logs. Such a server can still lose the timer for its schedules.
+    // After a slice's last page, checks this server for lost timers. `rescue` also does that, but only on servers that
+    // own an active log. A server that owns none could still lose the timer of its schedules.
     if (next === null) await this.#rescuers.checkTimers();
 
     const position = {
@@ -148,8 +151,8 @@ export class CompletionScanner implements Service {
   }
 
   /**
-   * Examines each log, and returns the findings for its owner, even if the log looks healthy. Only the owner
-   * can see whether a timer or a wake-up is missing.
+   * Examines each log, and returns a report for the log's owner. Healthy-looking logs get a report too, because only
+   * the owner can see whether a timer or a wake-up is missing.
    */
   async #scanLogs(logs: readonly CheckpointRow[]): Promise<readonly ScannedLog[]> {
     if (logs.length === 0) return [];
@@ -176,7 +179,8 @@ export class CompletionScanner implements Service {
   /** Lets the scan go on after a log whose tasks are unavailable or damaged. Rethrows any other error. */
   #skipUnreadable(log: CheckpointRow, error: unknown): Findings {
     const { engine, warn } = this.#context;
-    // Skips the log, because its owner is deleting the content that this server was reading.
+    // The store throws `not-owner` if large content is missing from another server's log. That is no proof of damage,
+    // because the owner may be deleting the content right now.
     if (isNotOwner(error)) return NO_FINDINGS;
     // A stopping queue closes its store, which is no fault.
     if (engine.scheduler.waiters.isStopped) return NO_FINDINGS;
@@ -190,9 +194,10 @@ export class CompletionScanner implements Service {
   }
 
   /**
-   * Looks for an overdue delayed task that the promoter would miss, because the task is due before the log's `wakeAt`.
-   * Normally reads only the first page, although tombstones on Cassandra can leave that page empty. If `wakeAt` is
-   * null, the promoter would miss every delayed task, so the scanner reads on past empty pages.
+   * Looks for an overdue delayed task that is due before `log.wakeAt`. The promoter starts to read at `wakeAt`, so it
+   * would miss such a task.
+   * - If `wakeAt` is set, this reads one page only, even if Cassandra's tombstones leave that page empty.
+   * - If `wakeAt` is null, the promoter would miss every delayed task. So this reads until it finds a task or the end.
    */
   async #readFirstDelayed(log: CheckpointRow): Promise<Findings> {
     const { loader, env } = this.#context.engine;

@@ -29,8 +29,8 @@ import type { Service, ServiceContext } from './service.ts';
 import { expireTasks } from './task-expirer.ts';
 
 /**
- * The share of the topic cache for *isolated* topics: those that a service must retry because their rows are
- * unavailable (see `IsolatingJob`). Above this share, the timer reader stops loading topics.
+ * The share of the topic cache that *isolated* topics may fill. A topic is isolated while a service retries it because
+ * its rows are unavailable (see `IsolatingJob`). Above this share, the timer reader stops loading topics.
  */
 const ISOLATED_SHARE = 1 / 2;
 const ISOLATED_ERRORS: readonly string[] = ['store-unavailable', 'not-owner'];
@@ -44,11 +44,16 @@ export function createServices(context: ServiceContext) {
   // Whether an error may affect only some topics (see `IsolatingJob`). That is possible only on a remote store.
   const isolates = (error: unknown): boolean =>
     engine.commits.isRemote && error instanceof QueueError && ISOLATED_ERRORS.includes(error.code);
-  /** Quarantines a topic with an unreadable row, and ends its job. Retries would occupy a job slot for ever. */
+  /**
+   * If the error is about a damaged row, quarantines the topic and swallows the error. Otherwise the job would retry
+   * the topic for ever, and keep a slot occupied. Rethrows other errors.
+   */
   const dropIfDamaged = (error: unknown): void => {
     if (!quarantineDamaged(engine.state, error) && !isDamageError(error)) throw error;
   };
-  /** Returns a job factory for topics or schedules. Its jobs skip keys that another server now owns. */
+  /**
+   * Returns a function that creates jobs keyed by topic or by schedule. The jobs skip keys that another server owns.
+   */
   const jobFor =
     (table: 'topic' | 'schedule') =>
     (action: string, concurrency: number, step: (engine: Engine, key: string) => Promise<unknown>) => {

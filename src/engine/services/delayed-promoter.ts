@@ -52,8 +52,8 @@ async function promotePage(engine: Engine, topic: string, run: DelayedRun): Prom
       else move(state, row, { tier: tierIn(state.topic(topic), row.priority) }, {}, now);
     });
     const unread = left[due.length] ?? (log.delayed > 0 ? page.next : null);
-    // Makes the promoter run again soon if it has just cancelled a purged task. That releases any debounced task that
-    // was waiting for the purged one (see `HELD`), and the released task may already be due.
+    // If this page had a purged task, makes the promoter run again soon. A debounced task may have been waiting for the
+    // purged task to end (see `HELD`). That debounced task is now released, and may already be due.
     const releasedAt =
       due.some(({ era }) => era < log.topic.era) && log.delayed > 0 ? now + 1 : Number.POSITIVE_INFINITY;
     const next = Math.min(unread?.dueAt ?? Number.POSITIVE_INFINITY, run.nextAt, releasedAt);

@@ -13,11 +13,13 @@ import { busiest, loadOf, noEvents, RECORDED, sumByScope } from '../history/scop
 import { backlogs } from '../queries/history.ts';
 import type { ServiceContext } from './service.ts';
 
-/** The limit for `Draft.runnersUp`: this many topics, and as many prefixes. */
+/** How many topics the recorder tracks in memory beyond those that it stores. Prefixes have the same limit. */
 const RUNNERS_UP = 200;
 /** The factor by which each entry of `HistoryRecorder.#weights` decays every ten seconds. */
 const DECAY = 0.9;
-/** Boosts the weight of an already recorded topic or prefix, so that equally busy ones do not displace it. */
+/**
+ * Multiplies the weight of a topic or prefix that already has a chart, so that an equally busy one cannot replace it.
+ */
 const INCUMBENT = 1.5;
 /**
  * The delay between the end of an interval and its recording. It allows for small differences between the servers'
@@ -46,9 +48,9 @@ export class HistoryRecorder {
   readonly #run: ServiceContext['run'];
   readonly #servers: Pick<Queue, 'recentEvents' | 'backlogs'>;
   /**
-   * The weight of each tracked topic or prefix: its load (`loadOf`), decaying over time. The heaviest get a chart.
-   * - An entry leaves only when a busier one displaces it. So a stuck topic without events keeps its chart.
-   * - The map also holds `RUNNERS_UP` entries without a chart. So a new topic can gain weight over several intervals.
+   * Maps each tracked topic or prefix to its weight: a decaying sum of its load (`loadOf`). The heaviest get a chart.
+   * - An entry is removed only to make room for a heavier one. So a stuck topic without events keeps its chart.
+   * - Up to `RUNNERS_UP` more entries have no chart yet. So a new topic can build up weight over several intervals.
    */
   #weights: ReadonlyMap<string, number> = new Map();
   /**
@@ -115,7 +117,8 @@ export class HistoryRecorder {
   }
 
   /**
-   * Adds the `events` of the interval that starts at `at` to the current `history` row of `span`, as a draft.
+   * Returns a draft of the current `history` row of `span`, with the `events` of one interval added.
+   * @param at the start of the interval
    * @returns null if a former owner has already recorded the interval
    */
   #draft(span: HistorySpan, stored: HistoryRow | null, at: number, events: readonly ScopeEvents[]): Draft | null {
@@ -126,8 +129,8 @@ export class HistoryRecorder {
     const sums = sumByScope<ScopeEvents>([
       ...[...this.#weights.keys(), ...this.#yesterday.scopes].map(noEvents),
       ...(current === null ? [] : samplesOf(current)),
-      // Adds the counts kept in memory (`runnersUp`) only if this server was the last to write the row. If another
-      // server has written it since, the row may already include them.
+      // `runnersUp` has the counts that this server left out of the row. They are added only if this server was the
+      // last to write the row. Another server may have put the same events into the row, and they would count twice.
       ...(current !== null && last?.row.endsAt === current.endsAt ? last.runnersUp : []),
       ...events,
     ]);
@@ -195,8 +198,8 @@ function ignoreFailover(error: unknown): void {
 }
 
 /**
- * Returns, for each chart span, the `history` row in the slot for the time `at`. Returns an empty list if this server
- * no longer owns shard 0.
+ * Returns, for each chart span, the stored `history` row under the key for the time `at`. Keys are reused, so the row
+ * may be from an earlier time. Returns an empty list if this server no longer owns shard 0.
  * @throws CacheMiss
  */
 function currentRows({ state, owns }: Engine, at: number): readonly (HistoryRow | null)[] {

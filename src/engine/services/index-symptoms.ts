@@ -15,8 +15,9 @@ import { dueTime } from '../state/task-row.ts';
 import { areMarksAhead } from '../state/trim-marks.ts';
 
 /**
- * A log's timer counts as correct if it is due within this time, even if the log's work is due earlier. A clock jump
- * may have caused the difference, and the timer will soon load the topic anyway.
+ * A log's timer is *distant* if it fires later than this from now. `isUntimed` and `mayBeMissedByFeeder` are lenient
+ * with a nearer timer, even if the log's work is due earlier. A clock jump may have made that timer late, and it will
+ * soon load the topic anyway.
  */
 const DISTANT_TIMER_MS = 180_000;
 
@@ -35,8 +36,8 @@ export async function indexSymptoms(
   const flagged = scannedLogs.filter(({ isUnindexed }) => isUnindexed);
   const unindexed = flagged.length === 0 ? [] : await store.checkpoints.unindexed(flagged);
   const absent = scannedLogs.filter(({ topic }) => !state.topics.has(topic));
-  // Pins the cache during the reads. If a call loads and changes a topic meanwhile, the checkpoint read here is stale.
-  // The pin keeps that topic in `state.topics`, so the check below skips it.
+  // Pins the cache during the reads. A call may load and change a topic meanwhile, which makes the checkpoint read here
+  // stale. The pin keeps such a topic in `state.topics`, and the check below skips all topics in that map.
   const stored = absent.length === 0 ? [] : await readLogs(engine, absent).finally(state.residents.cache.pin().end);
   const outdated = [
     ...stored.filter((one) => isOutdated(engine, one)).map(({ log }) => log),
@@ -52,8 +53,8 @@ export async function indexSymptoms(
     return isMissedByFeeder(engine, one) ? wakeUpSymptomOf(engine, one) : [];
   });
   await withTopics(engine, outdated, (topics) => topics.forEach(engine.indexEntries.correct, engine.indexEntries));
-  // Uses the index columns as the evidence for an unindexed log. The rescuer repairs only if two checks find the same
-  // evidence. `log.version` would not work, because it keeps changing in a busy log.
+  // The rescuer repairs a log only if two checks return the same evidence (the last argument). Here the evidence is the
+  // index columns. With `log.version`, a busy log would never be repaired, because its version keeps changing.
   for (const log of [...unindexed, ...committedLogs(engine, scannedLogs).filter((one) => lacksEntry(engine, one))])
     symptoms.push(symptomOf(engine, log, [log.lane, log.listedAt, log.timerAt]));
   return symptoms;
@@ -120,7 +121,7 @@ async function isUntimed({ loader, env }: Engine, log: CheckpointRow, id: number
 }
 
 /**
- * Whether a checkpoint is outdated for a harmless reason. Its correction then does not count as a repair.
+ * Whether a checkpoint needs a correction that is not due to a bug, and so does not count as a repair. Two cases:
  * - Its `trimMarks` (the times from which retention counts) lie in the future, because the clock was ahead.
  * - Its `lane` is out of date (`hasOldLane`).
  */
@@ -128,8 +129,8 @@ const isOutdated = ({ env }: Engine, { log, settings }: StoredLog): boolean =>
   areMarksAhead(log.trimMarks, env.now()) || hasOldLane(log, settings);
 
 /**
- * Whether a log's `lane` reflects an old value of its prefix's setting `ordered`. Either the prefix walker has not
- * reached the topic yet, or a new owner loaded the topic before it learned of the change.
+ * Whether a log's `lane` still follows the old value of the setting `ordered`, after a prefix has changed that setting.
+ * Either the prefix walker has not reached the topic yet, or a new owner loaded the topic with the old settings.
  */
 const hasOldLane = (log: CheckpointRow, { ordered }: TopicSettings): boolean =>
   log.ready > 0 && log.lane !== laneOf(log, ordered) && entryFault(log) === null;
@@ -146,11 +147,12 @@ function isLost(engine: Engine, log: CheckpointRow, readsTimers: (shard: number)
 }
 
 /**
- * Whether the feeder may have missed a log. This cheap check decides whether to read the topic's own settings.
+ * A cheap first version of `isMissedByFeeder`. Only if it returns true does `readLogs` read the topic's own settings.
  *
- * It ignores the limits of prefixes, because the topic's own settings could lift them. It still respects them if:
- * - A prefix pauses the topic, which the topic cannot undo.
- * - A timer will soon load the topic, so that overlooking a fault does no harm.
+ * A limit inherited from a prefix could explain why a log waits, but the topic's own settings may lift that limit. So
+ * this check assumes `DEFAULT_SETTINGS`. It uses the inherited settings in only two cases:
+ * - A prefix pauses the topic. The topic's own settings cannot undo that.
+ * - A timer will soon load the topic. Overlooking a fault then does no harm.
  */
 function mayBeMissedByFeeder(engine: Engine, stored: StoredLog): boolean {
   const { log, settings } = stored;
@@ -167,8 +169,8 @@ function isMissedByFeeder({ feeder, store, env }: Engine, stored: StoredLog): bo
 }
 
 /**
- * Whether the log may be waiting for a limit, such as a cooldown, that ends at `log.timerAt`. For example, a cooldown
- * of one minute explains a timer in 30 seconds. It does not explain a timer in a day, which is for expiry or retention.
+ * Whether `log.timerAt` could be the end of a limit that holds the log's tasks back. For example, a cooldown of one
+ * minute can explain a timer in 30 seconds. A timer in a day must be for expiry or retention instead.
  */
 function mayAwaitTimer({ log, settings }: StoredLog, now: number): boolean {
   const { blockedUntil, minIntervalMs, cooldownMs, rate } = settings;

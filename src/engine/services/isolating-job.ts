@@ -11,7 +11,9 @@ export class IsolatingJob implements Service {
   readonly #healthy: KeyedJob;
   readonly #isolated: KeyedJob;
 
-  /** @param isolates whether an error moves its key to the second queue, until the key's work is done */
+  /**
+   * @param isolates whether an error moves the failed key to `#isolated`. The key stays there until its work is done
+   */
   constructor(job: Job, isolates: (error: unknown) => boolean, env: JobEnvironment, warn: QueueLogger['warn']) {
     const isolated = new KeyedJob(job, env, warn);
     const step = async (key: string): Promise<unknown> => {

@@ -17,13 +17,13 @@ import { prefixesOf } from '../state/prefixes.ts';
 import type { Service } from './service.ts';
 
 const BACKOFF = { backoffMs: 500, maxBackoffMs: 4_000 };
-/** The random value for which `backoffMs` returns the full delay. */
+/** Passed to `backoffMs` in place of a random number, so that it returns the full delay. */
 const NO_JITTER = 1;
 /** How long a job may start keys in one turn of the event loop. */
 const START_MS = 3;
 /**
- * Each slash in a prefix reserves this share of a job's slots for keys outside that prefix. Of 200 slots, `tenants/*`
- * may hold 190, and `tenants/a/*` 180. Otherwise one tenant's waiting steps could hold all slots (Q10).
+ * Limits the slots that the keys below one prefix may hold. Each slash in the prefix lowers the limit by this share: of
+ * 200 slots, `tenants/*` may hold 190, and `tenants/a/*` 180. Otherwise one tenant could hold all slots (Q10).
  */
 const SHARE_FOR_OTHERS = 1 / 20;
 
@@ -62,7 +62,7 @@ export class KeyedJob implements Service, SystemTimer {
    * becomes false, and the rescuer notices that no job is handling the key.
    */
   readonly #retries: TimerQueue<string>;
-  /** The scheduled start of waiting keys, with the monotonic time at which it was requested. */
+  /** Set while a callback that starts waiting keys is pending. `at` is the monotonic time when it was scheduled. */
   #wakeUp: { readonly at: number } | null = null;
   #state: 'new' | 'started' | 'stopped' = 'new';
 

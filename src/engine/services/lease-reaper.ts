@@ -17,8 +17,8 @@ import { end, expire } from '../state/transitions.ts';
 /** How long the reaper postpones an overdue lease whose settlement arrived in time, but is still being processed. */
 const PENDING_REPORT_MS = 500;
 /**
- * How long the reaper waits after `maxRunMs` for the worker to report the time-out itself. An unreported time-out looks
- * as if the task had crashed its worker (`client/suspects.ts`).
+ * When a task reaches `maxRunMs`, the reaper waits this long, so that the worker can report the time-out first. Without
+ * that report, the task would be suspected of having crashed its worker (`client/suspects.ts`).
  */
 const TIME_OUT_REPORT_MS = 500;
 

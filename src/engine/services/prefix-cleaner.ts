@@ -18,7 +18,8 @@ export async function cleanPrefix(engine: Engine, prefix: string): Promise<void>
       if (state.get('prefix', { slot: empty.slot })?.version === empty.version) putSlot(engine, empty.slot, FREE_SLOT);
     });
   }
-  // Tries again later if the row is still there. Every server keeps this timer, because any may become the row's owner.
+  // Sets a timer to try again if the row still exists. Servers that do not own the row do so too, because they may
+  // become its owner.
   cleanLater(engine, prefix);
 }
 

@@ -27,7 +27,10 @@ import { handleDeadline } from './lease-reaper.ts';
 import { countRepair } from './scanner-progress.ts';
 import type { ServiceContext } from './service.ts';
 
-/** The pause before a symptom is checked again. Must exceed the second that timers may need to notice a clock jump. */
+/**
+ * The pause between the rescuer's two checks of a symptom. It must exceed one second, because after a clock jump, a
+ * healthy timer may fire that late.
+ */
 const CONFIRM_MS = 3_000;
 
 const SURPLUS_ROWS = 'found more delayed tasks than the checkpoint counts; skipped the overdue ones. Run ebbmark audit';
@@ -70,7 +73,8 @@ export class Rescuer {
       if ((await Promise.resolve(repair()).catch(this.#skipUnreadable)) === false) continue;
       // Does not count a repair that ended in a quarantine, which has its own log message and alert.
       if (engine.state.topics.get(topic)?.damage) continue;
-      // Restarts the system timer behind each timer queue, because losing one may have caused this fault.
+      // Restarts all system timers (the callbacks that drive timer queues and services). A lost one may have caused
+      // this fault.
       for (const [, timer] of this.#systemTimers) timer.rearm();
       warn({ topic, repair: kind, what }, 'repaired a fault that the completion scanner found; please report this bug');
       await countRepair(engine, kind).catch(this.#skipUnreadable);
@@ -107,10 +111,12 @@ export class Rescuer {
     const isEntered = (log: ScannedLog): boolean => shards.isEntered(shardOfRow('checkpoint', log, store.shards));
     const owned = scannedLogs.filter((scanned) => engine.owns('checkpoint', scanned) && isEntered(scanned));
     const ofIndexes = await indexSymptoms(engine, owned, (shard) => this.#jobs.timerReader.has(String(shard)));
-    // The feeder learns of a prefix's new settings only after their commit, so it may look faulty until then.
+    // Ignores topics below a prefix whose settings are being changed. The feeder gets the new settings only after their
+    // commit, so until then it may seem to have missed a topic.
     const symptoms = ofIndexes.filter(({ topic }) => !engine.topicScan.isRescheduling(topic));
-    // Loads the topics with a stuck cursor or stalled tasks, because the checks below need them in memory.
-    // Leaves out topics with an index symptom, because a load would hide that fault before it is counted.
+    // Loads the topics with a stuck cursor or stalled tasks, because the checks below need them in memory. Leaves out
+    // topics with an index symptom: once such a topic is loaded, its symptom disappears, and the fault would go
+    // uncounted.
     const suspicious = owned.filter(({ isCursorStuck, stalledIds }) => isCursorStuck || stalledIds.length > 0);
     const toLoad = new Set(suspicious.map(({ topic }) => topic));
     for (const { topic } of symptoms) toLoad.delete(topic);
@@ -142,8 +148,8 @@ export class Rescuer {
   }
 
   /**
-   * Finds the overdue timers among `#systemTimers`. Their `repair` only confirms that the timer is still overdue. The
-   * actual fix is in `rescue`, which restarts all system timers after any repair.
+   * Returns a symptom for each overdue system timer. The symptom's `repair` changes nothing, and only returns whether
+   * the timer is still overdue. If it is, `rescue` restarts all system timers.
    */
   #systemTimerSymptoms(): readonly Symptom[] {
     return this.#systemTimers.flatMap(([name, queue]): readonly Symptom[] => {
@@ -154,7 +160,10 @@ export class Rescuer {
     });
   }
 
-  /** Finds overdue schedules that have no timer. The repair rereads each, as it may be paused or deleted by now. */
+  /**
+   * Finds overdue schedules that have no timer. The repair reads the schedule again before it starts the runner,
+   * because the schedule may have been paused or deleted meanwhile.
+   */
   #scheduleSymptoms(names: readonly string[]): readonly Symptom[] {
     const [{ engine }, { scheduleLoader, scheduleRunner }] = [this.#context, this.#jobs];
     const lacksTimer = (name: string): boolean =>
@@ -192,15 +201,16 @@ export class Rescuer {
     ] as const;
     return kinds.flatMap(([what, job, queue, at]): readonly Symptom[] => {
       const timer = queue.get(topic.name);
-      // Uses the earlier of `at` (when the work is due) and `timer.at`. Each settlement can postpone
-      // `retention.nextAt`. So in a busy topic, `at` alone might never be overdue, even if the timer is lost.
+      // Checks the timer's own time as well as `at`, the time when the work is due. For the retention, each settlement
+      // can postpone `at`. So in a busy topic, checking only `at` might never reveal a lost timer.
       if (at === null || !isOverdue(Math.min(at, timer?.at ?? at), env.now()) || job.has(topic.name)) return [];
       const repair = (): void => {
         queue.clear(topic.name);
         job.add([topic.name]);
       };
-      // The rescuer repairs only if two checks find the same `evidence`, so a healthy job must change it. Each step
-      // replaces `timer`, but `at` stays the same during a long deletion. So `at` is only the fallback.
+      // The rescuer repairs only if two checks find the same `evidence`, so the evidence must change while the job
+      // makes progress. Each step of the job sets a new `timer`. `at` is only the fallback, because it can stay the
+      // same during a long deletion.
       return [{ kind: 'timers', topic: topic.name, what, evidence: [topic, timer ?? at], repair }];
     });
   }
@@ -218,7 +228,8 @@ export class Rescuer {
     const { scheduler, feeder } = this.#context.engine;
     const symptom = (sleeper: object | null): Symptom => ({
       ...{ kind: 'wakeUps', topic: topic.name, what: 'a wake-up', evidence: [sleeper, ...fingerprintOf(topic)] },
-      // Skips the repair if the topic was evicted meanwhile. Lease calls cannot load tasks for an evicted `Topic`.
+      // Skips the repair if the topic was evicted meanwhile. An evicted `Topic` object must not join the ready topics,
+      // because lease calls cannot load its tasks.
       repair: () => topic.isServed && (topic.isParked ? scheduler.admit(topic) : scheduler.offer(topic)),
     });
     if (!topic.hasReady(null)) return scheduler.readyTopics.hasStaleEntry(topic) ? [symptom(null)] : [];
@@ -261,8 +272,8 @@ export class Rescuer {
   }
 
   /**
-   * Finds a completion cursor that points at no open task. If the log still counts that task as open, the store has
-   * lost a write, and the repair quarantines the topic.
+   * Finds a stuck completion cursor: the row at the cursor is missing or not open. The repair advances the cursor. If
+   * the log still lists that task as open, the store has lost a write, and the repair quarantines the topic instead.
    */
   async #cursorSymptoms(log: Log): Promise<readonly Symptom[]> {
     const { engine } = this.#context;
@@ -304,14 +315,21 @@ export class Rescuer {
     return [{ kind: 'timers', topic: key.topic, what, evidence: [key.uid], repair: () => this.#reveal(key) }];
   }
 
-  /** The log of a hidden delayed task. Null: the task is gone, or not hidden. Call it in a decision. */
+  /**
+   * Returns the log of a delayed task, if the task exists and is *hidden*: due before the log's `wakeAt`. Otherwise
+   * returns null. Call it in a decision.
+   */
   #logHiding(key: KeyOf<'delayed'>): Log | null {
     const { state } = this.#context.engine;
     const log = state.topic(key.topic).log(DELAYED_TIER);
     return log.topic.damage === null && isBeforeWakeUp(key, log) && state.get('delayed', key) !== null ? log : null;
   }
 
-  /** Moves a log's `wakeAt` back to a hidden task, if its checkpoint counts that task. @returns whether it did */
+  /**
+   * Lowers a log's `wakeAt` to the due time of the delayed task `key`, so that the delayed promoter finds the task. It
+   * does so only if the checkpoint counts all stored delayed tasks.
+   * @returns whether `wakeAt` was changed
+   */
   async #reveal(key: KeyOf<'delayed'>): Promise<boolean> {
     const { engine, warn } = this.#context;
     const { state, scheduler } = engine;
@@ -321,7 +339,8 @@ export class Rescuer {
     const stored = await this.#countDelayed(before);
     return engine.step(key.topic, () => {
       const log = this.#logHiding(key);
-      // The count is exact only if the log has not changed meanwhile. Otherwise the next pass tries again.
+      // `stored` is exact only if the log has not changed since the count began. If it has, the scanner's next pass
+      // tries again.
       if (log?.version !== version || state.changedTopics.has(log.topic)) return false;
       // Refuses the repair if the store has more rows than the checkpoint counts. A surplus row may be an ended task
       // whose deletion the store has lost, and such a task must not run.

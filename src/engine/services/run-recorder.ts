@@ -1,6 +1,6 @@
 /**
- * The run recorder copies the outcomes of a schedule's last runs into the schedule's row. A topic deletes a settled
- * task after an hour by default, but an operator looks at a nightly schedule in the morning.
+ * The run recorder copies the outcomes of a schedule's last runs into the schedule's row. Without the copy, the outcome
+ * of a nightly run would be gone by morning, because settled tasks are deleted after an hour by default.
  *
  * The recorder polls the tasks of these runs, because another server may own their topic. It makes one call at a time,
  * however many schedules exist (Q10). It also reports overdue schedules to the rescuer, so that the completion scanner

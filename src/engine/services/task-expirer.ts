@@ -71,8 +71,8 @@ interface Progress {
   /** The earliest expiry time among the remaining tasks that the expirer has read. */
   readonly earliest: number;
   /**
-   * The block's entry in `expiries` before the first step. If another call changes that entry meanwhile, the expirer
-   * keeps the new value, and so reads the block again.
+   * The block's due time in `expiries` before the first step. After the last step, the expirer updates that time only
+   * if it still has this value. If another call has changed it, the new time stays, so the block will be read again.
    */
   readonly dueAt: number;
 }
@@ -88,8 +88,8 @@ function expireStep(
 ): Progress | null {
   const now = engine.env.now();
   const from = Math.max(start.from, log.scanCursor);
-  // `blockEnd` is a function, because `log.nextId` can grow during the step. Expiring a task releases any debounced
-  // task that was waiting for it.
+  // `blockEnd` is a function, because `log.nextId` can grow during the step: when a task expires, a debounced task that
+  // was waiting for it may be appended to the log.
   const blockEnd = (): number => Math.min((block + 1) * KNOBS.stepRows, log.nextId);
   const to = Math.min(blockEnd(), from + maxRows, from + stepSize(log, from, engine.steps));
   const due: TaskRow[] = [];

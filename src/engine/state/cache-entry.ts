@@ -11,7 +11,7 @@ export type CachedTable = Exclude<Table, 'checkpoint' | 'prefixCount'>;
 
 export interface CacheEntry {
   readonly table: CachedTable;
-  /** The log that caches this row, if the row is a task. Null: `RowCache` holds the row in its own map. */
+  /** For a task, the log whose map `cached` holds this entry. Null for other rows, which `RowCache` holds itself. */
   readonly log: { cached: Map<string | number, CacheEntry> | null; readonly scanCursor: number } | null;
   /** The row's key in the map that holds it: the id of a task, or else the table and the key columns as text. */
   readonly name: string | number;
@@ -24,8 +24,8 @@ export interface CacheEntry {
   /** Whether the cache has dropped the entry. The list of dirty entries may still contain it. */
   isEvicted: boolean;
   /**
-   * When the row was last loaded, written or sent to the store, as a value of the counter `RowCache.#writes`. A pin
-   * protects the row from eviction if `sequence >= pin.writes`.
+   * The value of the counter `RowCache.#writes` when the row was last loaded, written or sent to the store. A `Pin`
+   * records the same counter in `writes`, and protects the row from eviction if `sequence >= pin.writes`.
    */
   sequence: number;
   /** The estimated memory of the row. */
@@ -35,7 +35,7 @@ export interface CacheEntry {
   newer: CacheEntry | null;
 }
 
-/** The memory of a cached row without its strings and bytes. */
+/** The fixed memory overhead of a cached row. It excludes the row's strings and byte arrays. */
 export const ROW_BYTES = 500;
 
 /** Estimates the memory of a cached row. */

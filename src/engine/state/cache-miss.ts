@@ -24,8 +24,8 @@ export interface RangeRequest {
 }
 
 /**
- * Asks for a topic. With `maySkip`, a slow load fails the decision instead of delaying it, so a background job can go
- * on with other topics (`loading/slow-loads.ts`).
+ * Asks for a topic. With `maySkip`, the decision fails instead of waiting if the topic is slow to load
+ * (`loading/slow-loads.ts`). A background job can then go on with other topics.
  */
 export interface TopicRequest {
   readonly topic: string;
@@ -35,7 +35,7 @@ export interface TopicRequest {
 /** Waits until the store has written a large payload or result (see `writing/content-write-ahead.ts`). */
 export interface WriteRequest {
   readonly written: Promise<unknown>;
-  /** False: the content belongs to an earlier call. */
+  /** Whether this call has started the write. False: the call waits for the writes of earlier calls. */
   readonly isOwn: boolean;
 }
 
@@ -64,9 +64,11 @@ export class CacheMiss {
 }
 
 /**
- * Returns the name of the first topic or schedule whose rows the requests ask for. Empty: the rows belong to neither.
- * For a batch of topics, returns their common prefix. So a batch that spans several tenants never waits in the queue of
- * a single tenant (Q10).
+ * Returns the name that identifies the tenant of these requests: the first topic or schedule that they ask for. Empty:
+ * they ask for neither.
+ *
+ * If the requests ask for several topics, returns the topics' common prefix. Otherwise a load for several tenants would
+ * have to wait in the first tenant's queue (Q10).
  */
 export function topicOf(requests: readonly LoadRequest[]): string {
   const topics = requests.flatMap((request) => ('topic' in request ? request.topic : []));
@@ -93,7 +95,8 @@ export function forAll<I, R>(items: readonly I[], decide: (item: I, index: numbe
       // Ignores errors after the first cache miss. The item that missed may have left half-done changes, which can make
       // later items fail. A real error is thrown again when the decision reruns.
       else if (requests.length === 0) throw error;
-      // Stops once the decision is too large, because each further item could cost as much as those before (Q10).
+      // Throws the misses collected so far once the decision is too large. Going on would be unbounded work, because
+      // each further item could cost as much as the earlier ones (Q10).
       else if (error instanceof DecisionTooLargeError) throw new CacheMiss(requests);
       return undefined as never;
     }

@@ -13,7 +13,7 @@ import { blockOf } from './steps.ts';
 import { dueTime, isOpen, isPurged, isSettled, isUntouched, stepBytes, taskBytes } from './task-row.ts';
 import { type Log, type Topic, taskIn } from './topic.ts';
 
-/** Updates a log after one of its tasks has changed. @param before null: the task is new */
+/** Updates a log after one of its tasks has changed. @param before the task's previous row. Null: the task is new */
 export function applyTaskChange(state: State, log: Log, before: TaskRow | null, after: TaskRow): void {
   assertTransition(log.nextId, before, after);
   const draft = state.edit(log);
@@ -87,7 +87,10 @@ export const countNameOf = (row: TaskRow): 'ready' | 'delayed' | 'leased' =>
 
 const PURGED_COUNTS = { ready: 'purgedReady', delayed: 'purgedDelayed', leased: 'purgedLeased' } as const;
 
-/** Returns the checkpoint column that counts a purged task until it is cancelled, in addition to `countNameOf`. */
+/**
+ * Returns the checkpoint column for a purged task that is not cancelled yet. Such a task is counted twice: in this
+ * column, and in the column of `countNameOf`.
+ */
 export const purgedCountOf = (row: TaskRow) => PURGED_COUNTS[countNameOf(row)];
 
 function count(draft: CheckpointDraft, topic: Topic, row: TaskRow, by: 1 | -1): void {
@@ -113,8 +116,8 @@ export function trackSize(
 function trackTimes(draft: CheckpointDraft, before: TaskRow | null, after: TaskRow): void {
   if (draft.ready === 0) draft.readySince = null;
   else if (draft.readySince === null) draft.readySince = after.changedAt;
-  // When the task at the scan cursor is leased or updated, `readySince` advances to the time that task became ready.
-  // Moves and expiries are ignored: they need no worker, so they would make a stuck log look healthy.
+  // When the task at the scan cursor is leased or updated, `readySince` advances to the time that task became ready. It
+  // does not advance if the task moves or expires. Otherwise a log that no worker serves would look healthy.
   else if (
     before?.id === draft.scanCursor &&
     isUntouched(before) &&
@@ -140,15 +143,16 @@ function trackOpen({ undo }: State, log: Log, before: TaskRow | null, after: Tas
 function trackExpiry(state: State, log: Log, before: TaskRow | null, row: TaskRow): void {
   const at = dueTime(row);
   if (at === null) return;
-  // Starts tracking expiries at a long log's first expiring task, so the task expirer need not read the backlog.
+  // If this is the first task with an expiry in a long log, starts to track expiries for each block of ids. Without
+  // that, the task expirer would have to read the whole backlog to find the task.
   const isFirst = log.wakeAt === null && log.expiries === null;
   if (isFirst && log.nextId - log.scanCursor > KNOBS.stepRows) state.undo.set(log, 'expiries', new Expiries());
   if (log.wakeAt === null || at < log.wakeAt) state.edit(log).wakeAt = at;
   if (log.expiries === null) return;
   const block = blockOf(row.id);
   const known = log.expiries.timeOf(block);
-  // If a task's expiry is shortened, `known - 1` forces the block's time to change. The task expirer may have just read
-  // the old expiry, and rescans a block only if its time has changed.
+  // If a task now expires earlier, always lowers the block's time, by at least 1 ms (`known - 1`). The task expirer may
+  // be partway through this block, and may have read the old expiry. The changed time makes it read the block again.
   const isShortened = before !== null && at < (dueTime(before) ?? Number.POSITIVE_INFINITY);
   if (at < known || isShortened) log.expiries.set(block, Math.min(at, known - 1), state.undo);
 }

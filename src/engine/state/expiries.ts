@@ -1,8 +1,11 @@
-/** The earliest expiry time in each block of a log's waiting tasks (`blockOf`), for the task expirer. */
+/**
+ * `Expiries` tells the task expirer which waiting tasks of a log to read. It stores the earliest expiry time of each
+ * block. A block is a run of consecutive task ids (`blockOf`).
+ */
 import { Deadlines } from '../util/deadlines.ts';
 import type { UndoLog } from './undo-log.ts';
 
-/** The blocks from `from` up to, but without, `to`. The task expirer has not read them since the topic's load. */
+/** A range of blocks that the task expirer has not read since the topic was loaded. `to` is exclusive. */
 interface UnreadBlocks {
   readonly from: number;
   readonly to: number;
@@ -36,9 +39,9 @@ export class Expiries extends Deadlines {
   }
 
   /**
-   * Returns the next block for the task expirer to read: the first of `unread`, or else the most overdue block. A
-   * search for due blocks scans all blocks, so its result serves many calls (Q10). A block from an earlier search may
-   * no longer be due.
+   * Returns the next block for the task expirer to read: the first of `unread`, or else the most overdue block. Finding
+   * the due blocks takes a full scan, so `#pending` keeps the result for later calls (Q10). A block from `#pending` may
+   * therefore no longer be due.
    * @param first the block of the scan cursor. Earlier blocks need no read
    */
   nextBlock(now: number, first: number): number | undefined {
@@ -48,7 +51,7 @@ export class Expiries extends Deadlines {
   }
 
   /**
-   * Records the result of reading a block.
+   * Records the earliest expiry time that the task expirer has found in a block, and marks the block as read.
    * @param earliest Infinity: no task of the block expires
    * @param first the block of the scan cursor. After a rollback, it may be lower than the value that `nextBlock` got
    */

@@ -46,7 +46,10 @@ export const INTEGER_COLUMNS = Object.entries(TABLES.checkpoint.columns).flatMap
   type === 'integer' ? (name as keyof CheckpointRow) : [],
 );
 
-/** The `INTEGER_COLUMNS` that a checkpoint lacks. On Cassandra, any cell can be null, and `0 <= null` holds. */
+/**
+ * Returns the `INTEGER_COLUMNS` that a checkpoint lacks. On Cassandra, any cell can be null. The range checks would
+ * miss that, because `0 <= null` is true in JavaScript.
+ */
 export const missingColumnsOf = (row: CheckpointRow): readonly string[] =>
   INTEGER_COLUMNS.filter((column) => !Number.isInteger(row[column]));
 
@@ -60,9 +63,9 @@ export const areCursorsInOrder = ({ trimmed, completionCursor, scanCursor, nextI
   0 <= trimmed && trimmed <= completionCursor && completionCursor <= scanCursor && scanCursor <= nextId;
 
 /**
- * Whether a load must check that the last task of a log exists. A damaged, far too high `nextId` would make each walk
- * over the log endless. Such damage is possible if the log is long, or if many ids after the scan cursor are not
- * counted as ready.
+ * Whether the loader must check that a log's last task (`nextId - 1`) exists. If damage has made `nextId` far too high,
+ * each walk over the log would be endless. The signs of such damage are a very long log, or many more ids after the
+ * scan cursor than ready tasks.
  */
 export const mayEndEarly = ({ trimmed, scanCursor, nextId, ready }: Checkpoint): boolean =>
   nextId - trimmed > KNOBS.stepRows ** 2 || nextId - scanCursor - ready > KNOBS.stepRows;

@@ -1,11 +1,11 @@
 import type { Environment } from '../../api/environment.ts';
 
 /**
- * The smallest gain of the wall clock on the monotonic clock that counts as a jump. A smaller gain may be only
- * rounding, so it is carried over to the next reading.
+ * The wall clock has jumped if it has advanced at least this much more than the monotonic clock. A smaller difference
+ * may be only rounding, so it is carried over to the next reading.
  */
 const MIN_JUMP_MS = 2;
-/** How many jumps the clock remembers. A limit that began before a forgotten jump can end that much too early. */
+/** How many jumps the clock remembers. If it forgets a jump of 5 s, a limit that began before can end 5 s early. */
 const MAX_JUMPS = 64;
 
 /**
@@ -18,7 +18,7 @@ export class LimitClock {
   /** The latest jumps, oldest first. `after` is the last wall-clock time that was read before the jump. */
   readonly #jumps: { readonly after: number; readonly ms: number }[] = [];
   #lastWallTime = Number.NEGATIVE_INFINITY;
-  /** The lowest lead of the wall clock over the monotonic clock since the last jump. */
+  /** The lowest value of wall-clock time minus monotonic time since the last jump. */
   #leadMs = Number.POSITIVE_INFINITY;
 
   constructor(env: Pick<Environment, 'now' | 'monotonic'>) {
@@ -31,8 +31,8 @@ export class LimitClock {
   }
 
   /**
-   * Like `now`, but also reads the wall clock, so that `pastTime` can tell which jumps came later. Use it for an event
-   * whose wall-clock time goes to the store.
+   * Like `now`, but also records any jump of the wall clock so far. Use it for an event whose wall-clock time goes to
+   * the store. `pastTime` can then tell the jumps after the event from those before it.
    */
   stamp(): number {
     return this.#read().now;

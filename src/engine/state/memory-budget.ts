@@ -19,8 +19,8 @@ export const MAX_CACHE_BYTES = 64 * MIB;
 /** The minimum budget for state that cannot be evicted, however small the topic cache is. */
 const MIN_PINNED_BYTES = MIB / 4;
 /**
- * The share of the topic budget that prefix settings and schedules may use together. `urgent` applies when the caller
- * pauses or purges a prefix.
+ * The share of the topic budget that prefix settings and schedules may use together. The higher share, `urgent`,
+ * applies to a call that pauses or purges a prefix.
  */
 const SETTINGS_SHARE = { usual: 0.75, urgent: 1 };
 /**
@@ -29,12 +29,13 @@ const SETTINGS_SHARE = { usual: 0.75, urgent: 1 };
  */
 const KEY_PREFIX_SETTINGS = { bytes: 1_500_000, share: 1 / 32 };
 /**
- * Memory is overfull when resident topics take more than these multiples of their budget. Eviction runs only after a
- * commit, so it stops while commits fail. If memory is overfull then, the engine refuses to load more topics: for
- * background jobs above `skippable`, and for calls above `needed`.
+ * Memory is *overfull* when resident topics take more than this multiple of their budget. `skippable` applies when a
+ * background job loads a topic, and `needed` when a call does.
  *
- * Even while commits succeed, topics with due work can fill the memory beyond `skippable`. Calls then wait before they
- * load topics (`loading/backpressure.ts`).
+ * The engine reacts to overfull memory according to the cause:
+ * - Commits fail, so eviction stops, because it runs only after a commit. The engine then refuses to load more topics.
+ * - Topics with due work fill the memory beyond `skippable`. Calls then wait to load topics
+ *   (`loading/backpressure.ts`).
  */
 const OVERFULL_SHARE = { skippable: 1.25, needed: 1.5 };
 /**
@@ -79,15 +80,15 @@ export class MemoryBudget {
   }
 
   /**
-   * Whether resident topics take at least half of the budget. If so, an unordered topic lets only one retry wait in its
-   * row, as an open task. Further retries move to new rows, because open tasks take memory, and each load of their
-   * topic must read them.
+   * Whether resident topics take at least half of the budget. If so, an unordered topic keeps at most one retry as an
+   * open task, and moves further retries to new rows. Open tasks take memory, and each load of the topic must read
+   * them.
    */
   get isTight(): boolean {
     return this.#residents.bytes >= this.#limitBytes / 2;
   }
 
-  /** Whether topics with leases take at least half of the budget. If so, they get no further trim marks. */
+  /** Whether topics with leases take at least half of the budget. If so, their lists of trim marks stop growing. */
   get isTightOnLeases(): boolean {
     return this.#residents.pinnedBytes >= this.#limitBytes / 2;
   }
@@ -104,16 +105,19 @@ export class MemoryBudget {
   }
 
   /**
-   * Whether topics with due work overfill the memory. Loads must not wait if it is overfull for another reason. Running
-   * calls free their topics when they end. Leases inherited from another server cannot be settled without loads.
+   * Whether memory is overfull, and topics with due work are a cause. Only then do loads wait (backpressure). The two
+   * other causes are no reason to wait:
+   * - Running calls hold topics. They free these topics when they end.
+   * - This server has inherited leases from another server. Settling them needs loads.
    */
   get isOverfullOfDueWork(): boolean {
     return this.isOverfull(true) && this.#residents.dueBytes >= this.#limitBytes * DUE_SHARE;
   }
 
   /**
-   * Checks that the topics with leases, which cannot be evicted, still fit into the budget. Each API key's leases count
-   * only up to a cap (`mostCountedOf`). If the uncapped total overfills the memory, the check fails anyway.
+   * Checks that the topics with leases, which cannot be evicted, leave room for more leases. Each API key's leases
+   * count against the budget only up to a cap (`mostCountedOf`), so that one key cannot block the others. The check
+   * also fails if all leases together, without the caps, make the memory overfull.
    * @throws QueueError `busy`
    */
   checkRoomForLeases(): void {

@@ -22,9 +22,9 @@ const byRank = (a: Retry, b: Retry): number => a.rank - b.rank || a.id - b.id;
 export class OpenTasks extends Deadlines {
   /** A priority queue of the ready retries. An entry may be outdated, so the caller must check the task's row. */
   #retries: TinyQueue<Retry> | null = null;
-  /** The number of deletions since `ranges` last returned a value. */
+  /** How many ids were deleted since `ranges` last computed the ranges. */
   #deletions = 0;
-  /** The scan cursor when `ranges` last returned a value. */
+  /** The scan cursor when `ranges` last computed the ranges. */
   #rangesEnd = 0;
 
   /** Adds an open task, or updates it. @param before its previous row. Null: the task is being loaded */
@@ -39,8 +39,8 @@ export class OpenTasks extends Deadlines {
   }
 
   /**
-   * Whether `#retries` is oversized and already has this id, so that `track` must not add it again. Otherwise each
-   * back-off of the same task would add an entry (Q10).
+   * Whether `#retries` already has an entry for this id. Without this check, each back-off of one task could add
+   * another entry (Q10). Returns false without a search while the queue has at most two entries per open task.
    */
   #hasSurplusEntry(id: number): boolean {
     const entries = this.#retries?.data ?? [];
@@ -75,8 +75,8 @@ export class OpenTasks extends Deadlines {
   }
 
   /**
-   * Makes the next commit recompute `CheckpointRow.openRanges` if the log's load has read many settled tasks. Later
-   * loads then read fewer rows. Call it after the load.
+   * Call it after the log was loaded. If that load had to read many settled tasks, makes the log's next commit
+   * recompute `CheckpointRow.openRanges`, so that later loads skip those tasks.
    */
   noteLoad(checkpoint: CheckpointRow): void {
     const read = openRangesOf(checkpoint).reduce((sum, { from, to }) => sum + to - from, 0);

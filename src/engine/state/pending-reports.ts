@@ -1,7 +1,7 @@
 /**
- * A pending report is a worker's report whose settle call is still running. A call can wait long: for a read, for the
- * write of a large result, or for its own earlier steps. A lease does not run out meanwhile if its worker has reported
- * in time.
+ * A pending report is a worker's report, such as an ack or an extension, whose settle call is still running. That call
+ * can wait long: for a read, for the write of a large result, or for its own earlier steps. If the report arrived
+ * before the lease's deadline, the lease does not run out during that wait.
  */
 import { formatLeaseToken } from '../../core/lease-token.ts';
 import type { TaskRow } from '../../storage/tables.ts';

@@ -9,8 +9,9 @@ import { KNOBS } from '../../core/knobs.ts';
 import type { PrefixRow } from '../../storage/tables.ts';
 
 /**
- * The key of the row that counts the changes of the table `prefix`. This row's version rises with each change of any
- * other row, so it equals the sum of the other rows' versions. Its column `recent` lists the latest changes.
+ * The key of a special row, which counts the changes of the table `prefix`. Each change of another row raises this
+ * row's version by 1. So its version equals the sum of all other versions. Its column `recent` lists the latest
+ * changes.
  */
 export const PREFIXES_VERSION = { slot: 0 };
 

@@ -13,7 +13,7 @@ import { DEFAULT_SETTINGS, FALLBACK_SETTINGS, parseSettings, type TopicSettings 
 import type { KeyOf, PrefixCountRow, PrefixRow } from '../../storage/tables.ts';
 import { FREE_SLOT, PREFIXES_VERSION, PrefixSlots } from './prefix-slots.ts';
 
-/** The estimated memory of a prefix and of its settings, assuming long names. */
+/** The estimated memory of one `Prefix` object, and of one `PrefixConfig`. Both numbers assume long names. */
 const BYTES = { prefix: 700, config: 1_500 };
 
 /** The settings that were set on one topic or prefix. They override the inherited settings. */
@@ -67,7 +67,10 @@ export class Prefix {
   isHandedOver = false;
   /** The number of resident topics in the prefix. */
   residents = 0;
-  /** The number of pinned topics and pinned prefixes directly below the prefix. Any of them pins this prefix too. */
+  /**
+   * How many topics and prefixes directly below this prefix are pinned (cannot be evicted). If there are any, this
+   * prefix is pinned too.
+   */
   pins = 0;
   /** Whether the running decision has changed the row. `State` owns this field. */
   isInDecision = false;
@@ -83,7 +86,7 @@ export class Prefix {
   readonly timersFromTopic: string | null = null;
   #version = 0;
   #done = 0;
-  /** The value of `generation` when `#done` was counted. After a purge raises `generation`, `done` restarts at 0. */
+  /** The generation in which `#done` was counted. Once a purge has raised `generation` above it, `done` returns 0. */
   #doneGeneration = 0;
 
   constructor(key: KeyOf<'prefixCount'>, row: PrefixCountRow | null) {
@@ -169,7 +172,7 @@ export class Prefix {
 
 /** The resident prefixes, and the settings of all prefixes. */
 export class Prefixes {
-  /** This server has all changes of the table `prefix` up to this value of `PREFIXES_VERSION`. */
+  /** The version of the row `PREFIXES_VERSION` at the last complete refresh. Null: there was no such refresh yet. */
   refreshedVersion: number | null = null;
   readonly slots = new PrefixSlots();
   /** For each shard, its resident prefixes by name. */
@@ -217,7 +220,7 @@ export class Prefixes {
     return this.#configs.size * BYTES.config;
   }
 
-  /** The estimated memory of the settings of some prefixes. */
+  /** The estimated memory of the settings of the prefixes that `isCounted` accepts. */
   configBytesOf(isCounted: (prefix: string) => boolean): number {
     let count = 0;
     for (const prefix of this.#configs.keys()) count += Number(isCounted(prefix));

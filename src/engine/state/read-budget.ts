@@ -24,18 +24,20 @@ export class ReadBudget {
    * never wait for calls that read content from the store.
    */
   readonly leasing = new ReadPool(KNOBS.decodingBytes);
-  /** The pool for the rows that decisions, services and lists read, and for the topics that decisions load. */
+  /**
+   * The pool for rows that decisions, services and list queries read. It also covers the topics that decisions load.
+   */
   readonly rows = new ReadPool(KNOBS.readPoolBytes);
   /** The pool for the ids of open tasks, while a topic with many of them loads (`loading/slow-loads.ts`). */
   readonly slowLoads = new ReadPool(KNOBS.readPoolBytes);
-  /** Like `slowLoads`, for the topics that load together with their batch. No load waits for this pool. */
+  /** Like `slowLoads`, for topics with few open tasks. Loads use only `tryReserve` here, so they never wait. */
   readonly quickLoads = new ReadPool(KNOBS.readPoolBytes, SPARES.large);
   /**
    * The pool for the checkpoints of slow loads, including loads that wait for `slowLoads`. If this pool is full, a slow
    * load is refused instead of waiting.
    */
   readonly pendingLoads = new ReadPool(KNOBS.pendingLoadBytes, SPARES.large);
-  /** The pool for the open tasks that the load of a topic reads. */
+  /** The pool for the pages of task rows that the loader reads to find a topic's open tasks. */
   readonly topics = new ReadPool(KNOBS.readPoolBytes);
   /** The size of the leased rows that wait to be decoded. While it is high, lease calls get fewer tasks. */
   grantedBytes = 0;

@@ -14,20 +14,21 @@ import { FairSemaphore } from '../../core/fair-semaphore.ts';
 import { prefixesOf } from './prefixes.ts';
 
 /**
- * The capacity of the spare pool at each depth, as a share of the main pool's capacity. A single reservation may exceed
- * that capacity. Use `large` for a pool that refuses callers instead of making them wait (`tryReserve`).
+ * Functions that give the capacity of the spare pool at a depth, as a share of the main pool's capacity. A single
+ * reservation may exceed that capacity. Use `large` for a pool that refuses callers instead of making them wait
+ * (`tryReserve`).
  */
 export const SPARES = { small: () => 1 / 32, large: (depth: number) => [0, 1 / 2, 1 / 4][depth] ?? 1 / 32 };
 /**
- * The largest reservation in the spare pool of a depth, as a multiple of the main pool's capacity. It falls with the
- * depth, because one tenant can use all spare pools below its own prefix.
+ * The largest reservation that the spare pool of a depth accepts, as a multiple of the main pool's capacity. Deeper
+ * pools get lower limits, because one tenant can use all pools deeper than its own prefix at the same time.
  */
 const largestShareAt = (depth: number): number => [0, 2, 1 / 2][depth] ?? 1 / 8;
 
 export interface Reservation {
   /** Resolves when the bytes are reserved. Null: they are reserved already. */
   readonly turn: Promise<void> | null;
-  /** Call it once, and only after `turn`. */
+  /** Releases the bytes. Call it once, and only after `turn` has resolved. */
   readonly release: () => void;
 }
 
@@ -75,8 +76,10 @@ export class ReadPool {
   }
 
   /**
-   * Returns the spare pool at the depth of the shortest dominant prefix outside `own`, the caller's prefixes.
-   * Undefined: there is no such prefix, or `bytes` is too large for that pool.
+   * Selects the spare pool for a caller. Among the dominant prefixes that do not contain the caller's topic, the
+   * shortest one gives the pool's depth.
+   * @param own the prefixes of the caller's topic, the shortest first
+   * @returns undefined if there is no such dominant prefix, or if `bytes` is too large for that pool
    */
   #spareFor(own: readonly string[], bytes: number): FairSemaphore | undefined {
     const depths = [...this.#dominant].filter(([prefix, depth]) => own[depth] !== prefix).map(([, depth]) => depth);

@@ -24,13 +24,15 @@ import { type Owns, RowCache } from './row-cache.ts';
 import { type ResidentGroup, type Topic, TYPICAL_TOPIC_BYTES } from './topic.ts';
 
 /**
- * The share of `topicBytes` that idle and parked topics keep in a full cache. Without it, each lease call would reload
- * the empty topics that it names, and parked topics would be evicted before a lease call reaches them.
+ * The share of `topicBytes` that is reserved for idle and parked topics when memory is full. Without this reserve, each
+ * lease call would reload the empty topics that it names. And parked topics would be evicted before a lease call
+ * reaches them.
  */
 const SPARE_SHARE = 1 / 8;
 /**
- * The share of `topicBytes` that the group `used` may take. The rest stays free unless leases or due work need it,
- * because a garbage collection can stall a busy server for about 1.5 ms per megabyte of live objects.
+ * The share of `topicBytes` that the group `used` may take. The rest stays free unless leases or due work need it. A
+ * smaller heap shortens pauses: garbage collection can stall a busy server for about 1.5 ms per megabyte of live
+ * objects.
  */
 const USED_SHARE = 1 / 2;
 
@@ -48,7 +50,8 @@ export interface EvictionEvents {
   /**
    * Whether a topic can be evicted. Its index entries must be correct first, so that the server finds its work again.
    * @param mayWrite whether the method may start a commit to correct the entries
-   * @returns `no` if the topic has work that is due now or soon, or its entries are stale and `mayWrite` is false
+   * @returns `no` if the topic has work that is due now or soon. Also `no` if stale entries need a commit, but
+   * `mayWrite` is false
    */
   mayEvict(topic: Topic, mayWrite: boolean): Verdict;
   /** Whether the services can postpone their work on a topic. Only then can the topic be shed. */
@@ -141,7 +144,8 @@ export class Residents {
   /** Updates the size and the group of a topic that was loaded or changed. */
   update(topic: Topic): void {
     const { isIdle } = topic;
-    // Counts a new topic here instead of in `add`, because it has its open tasks only now.
+    // Adds the size of a newly loaded topic to `addedBytes`. `add` cannot do that, because the size includes the
+    // topic's open tasks, which are attached after `add`.
     if (topic.group === null) this.cache.addedBytes += topic.estimatedBytes + topic.prefix.chainBytes;
     topic.lastCommit = this.cache.commits + 1;
     if (!isIdle && (topic.hasLeases || topic.damage !== null)) this.#move(topic, 'pinned');
@@ -151,10 +155,10 @@ export class Residents {
 
   /**
    * Evicts topics and rows until both are within their limits.
-   * @param oldestInFlight the first commit that is not durable yet, or null. Topics that have changed in it or later
-   * stay resident, because a rollback would need them
+   * @param oldestInFlight the number of the first commit that is not durable yet, or null. Topics that this commit or a
+   * later one has changed stay resident, because a rollback would need them
    * @param mayWrite whether eviction may start a commit. Pass false after a refused commit, to avoid a loop of refusals
-   * @param maxKept the walk of a group ends after this many topics that cannot be evicted at once
+   * @param maxKept eviction gives up on the group `spare` or `used` after finding this many topics that must stay
    */
   evict(oldestInFlight: number | null, mayWrite: boolean, maxKept: number): void {
     const { spare, used, due, leaving } = this.#groups;

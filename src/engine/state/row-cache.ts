@@ -3,9 +3,10 @@
  *
  *     load ──▶ clean ──write──▶ dirty ──takeChanges──▶ clean ──evict──▶ gone
  *
- * A cached row is at least as new as the store's, so a read never replaces it. While a read is in flight, rows that are
- * written or committed cannot be evicted (see `Pin`). Otherwise the read could put an older version into the cache. If
- * the cache grows too much during a read, it breaks that pin, and the read must be repeated (Q10).
+ * A cached row is at least as new as the store's, so a read never replaces it. Each read holds a `Pin`, which prevents
+ * the eviction of rows that are written or committed meanwhile. Without the pin, the read could put an older version of
+ * an evicted row into the cache. If too many bytes are added during a read, the cache ends the pin early, and the read
+ * must be repeated (Q10).
  */
 import assert from 'node:assert';
 import { KNOBS } from '../../core/knobs.ts';
@@ -17,8 +18,8 @@ import { isSettled, isUntouched } from './task-row.ts';
 import type { Topic } from './topic.ts';
 
 /**
- * A pin prevents the eviction of rows that are loaded or written after the pin was taken. It records the cache's
- * counters at that moment.
+ * A pin prevents the eviction of rows that are loaded or written after the pin was taken. `writes`, `commits` and
+ * `addedBytes` are the values of the cache's counters when the pin was taken.
  */
 export interface Pin {
   readonly end: () => void;
@@ -133,9 +134,10 @@ export class RowCache {
   }
 
   /**
-   * Removes from `#dirty` the rows that a rollback has restored to their stored version. Call it after each rollback. A
-   * rollback marks rows dirty in reverse order. If they stayed in `#dirty`, the next commit would list later changes to
-   * these rows in that reverse order too.
+   * Removes from `#dirty` the rows that a rollback has restored to their stored version. Call it after each rollback.
+   *
+   * The order of `#dirty` is the order of the changes in the next commit, and a rollback adds rows newest first. If
+   * these rows stayed and were changed again, the commit would list their changes in that reversed order.
    */
   cleanRestored(): void {
     for (const cached of this.#dirty) cached.isDirty = cached.row !== cached.stored;
@@ -152,7 +154,7 @@ export class RowCache {
     return pin;
   }
 
-  /** Breaks each pin that protects more than `KNOBS.pinnedBytes`. Call it before an eviction. */
+  /** Ends each pin early if more than `KNOBS.pinnedBytes` were added since it was taken. Call it before an eviction. */
   breakLargePins(): void {
     for (const pin of this.#pins) {
       if (this.addedBytes - pin.addedBytes <= KNOBS.pinnedBytes) return;

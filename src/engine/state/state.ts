@@ -168,10 +168,10 @@ export class State {
   // ── deciding ────────────────────────────────────────────────────────────────────────────────────────────────────
 
   /**
-   * Applies a decision entirely or not at all. If the decision violates an invariant, quarantines that topic and runs
-   * the decision again. So a call on several topics still serves the healthy ones.
-   * @param maxBytes the most bytes of large tasks to rewrite. A row counts each time that it changes, because a small
-   * call can name one large task a thousand times (Q10)
+   * Applies a decision entirely or not at all. If the decision violates an invariant, quarantines the affected topic
+   * and runs the decision again. So a call on several topics still serves the healthy ones.
+   * @param maxBytes how many bytes of large tasks the decision may rewrite. Each rewrite counts, even of the same row,
+   * because a small call can name one large task a thousand times (Q10)
    * @throws the decision's own errors; DecisionTooLargeError; QueueError `topic-damaged` if it changes a quarantined
    * topic
    */
@@ -198,7 +198,7 @@ export class State {
     return answer;
   }
 
-  /** Stops all changes of a topic for as long as it is resident. @param fault the violated invariant */
+  /** Makes all changes of a topic fail for as long as the topic is resident. @param fault the violated invariant */
   quarantine(topic: Topic, fault: string): void {
     topic.damage = fault;
     this.#observer.onQuarantined(topic);
@@ -214,7 +214,7 @@ export class State {
     return this.#decision.firstTopic;
   }
 
-  /** The total cost of the latest decision's `trim` calls, in rows. */
+  /** The cost of the latest decision's deletions: the sum of `rows` over its `trim` calls. */
   get trimmedRows(): number {
     return this.#decision.trimmedRows;
   }
@@ -367,8 +367,8 @@ function runChecked<A>(decide: () => A, { snapshots, topics }: Decision): A {
 
 /**
  * Rolls a log or prefix back to its row from before the decision.
- * @param stored the logs and prefixes that the next commit writes; `target` is removed from them. Pass null if the
- * commit must still write an earlier decision's change to `target`
+ * @param stored the map of logs and prefixes that the next commit writes. The rollback removes `target` from it. Pass
+ * null if an earlier decision has changed `target` too, because the commit must still write that change
  */
 function restoreSnapshot(target: Log | Prefix, before: Snapshot['before'], stored: StoredRows | null): void {
   target.restore(before as never);

@@ -12,7 +12,7 @@ import type { Log, Topic } from './topic.ts';
 
 type RowSizes = Pick<CheckpointRow, 'largeBytes' | 'largeUntil'>;
 
-/** The most rows that a step may have, and the most bytes of large rows. See `StepScheduler`. */
+/** The limits of one step: its number of rows, and the total size of its large rows. See `StepScheduler`. */
 interface StepLimits {
   readonly rows: number;
   readonly bytes: number;
@@ -31,8 +31,9 @@ export const rowsWithinBytes = (log: RowSizes, from: number, maxBytes = KNOBS.st
   Math.max(1, Math.floor(maxBytes / largeBytesAt(log, from)));
 
 /**
- * Estimates the total size of the large rows among `count` tasks of a log, starting at an id. For waiting tasks it uses
- * their average size, which is far below `largeBytesAt` if only a few of them are large.
+ * Estimates the total size of the large rows among `count` tasks of a log, starting at an id. For tasks from the scan
+ * cursor on, it uses the average size of the log's waiting tasks. `largeBytesAt` alone would be far too high if only a
+ * few tasks are large.
  */
 export function likelyBytesOf(
   log: RowSizes & Pick<CheckpointRow, 'bytes' | 'ready' | 'delayed' | 'scanCursor'>,

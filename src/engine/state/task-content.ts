@@ -62,8 +62,8 @@ export function valueIn(state: State, task: Task, name: ContentRow['name']): Con
   const row = state.get('content', sized({ topic: task.topic, uid: task.uid, name }, task[name]));
   if (row?.value === LOST_CONTENT) throw missingContent(name, task.topic);
   if (row !== null) return row.value;
-  // If a settled task's content is missing, reports the task as not found instead of as damaged. After the retention
-  // was shortened, the store may delete the content while the task is still cached.
+  // Missing content of a settled task is not damage, so this reports `task-not-found`. After the retention was
+  // shortened, the store may delete the content while the task is still cached.
   if (isSettled(task)) throw new QueueError('task-not-found');
   throw missingContent(name, task.topic);
 }
@@ -90,8 +90,8 @@ export function decodeContent(task: Task) {
 }
 
 /**
- * A call that must read large content reserves at least this multiple of the content's size in the read budget. The
- * factor limits how many such reads run at once.
+ * Before a call reads large content from the store, it reserves at least this multiple of the content's size in the
+ * read budget. Reserving more than the real size limits how many such reads run at once.
  */
 const UNREAD_FACTOR = 20;
 

@@ -30,7 +30,7 @@ export const isOpen = (row: TaskRow): boolean =>
 export const isRetry = (row: TaskRow | null): row is TaskRow =>
   row?.status === 'ready' && row.leasedAt !== null && row.dueAt === null;
 
-/** Whether the change ends a lease with a failed attempt. A release lowers `attempt`, so it does not count. */
+/** Whether the change ends a lease with a failed attempt. A release, which lowers `attempt`, is not a failure. */
 export const isFailure = (before: TaskRow, after: TaskRow): boolean =>
   before.status === 'leased' &&
   (after.status === 'ready' || after.status === 'moved') &&
@@ -39,7 +39,7 @@ export const isFailure = (before: TaskRow, after: TaskRow): boolean =>
 /** The time-out of a task's attempts, in milliseconds. Null: none. */
 export const maxRunMsOf = (task: Task, settings: TopicSettings): number | null => task.maxRunMs ?? settings.maxRunMs;
 
-/** Whether a task's lease reaches the time-out of its attempt (`maxRunMs`). */
+/** Whether a task's lease lasts until its attempt times out (`leasedAt` plus `maxRunMs`). */
 export const endsAtTimeOut = (row: TaskRow, settings: TopicSettings): boolean =>
   row.leaseUntil! >= row.leasedAt! + (maxRunMsOf(row, settings) ?? Number.POSITIVE_INFINITY);
 
@@ -60,13 +60,13 @@ export function taskBytes(task: Pick<Task, 'payload' | 'metadata' | 'messageId' 
 /** The long columns of a task or a schedule. */
 export type LongColumns = Pick<Task, 'payload' | 'metadata'> & Partial<Pick<Task, 'history' | 'progress' | 'result'>>;
 
-/** The total length of a row's long columns. Unlike the exact sizes below, it does not scan them. */
+/** The total `length` of a row's long columns. It is a cheap estimate: an exact size in bytes would need a scan. */
 export const inlineLength = ({ payload, metadata, history, progress, result }: LongColumns): number =>
   payload.length + (metadata?.length ?? 0) + (history?.length ?? 0) + (progress?.length ?? 0) + (result?.length ?? 0);
 
 /**
- * Memoizes a size for each large row. Measuring a row takes up to milliseconds, and a thousand calls can ask about the
- * same row in one turn of the event loop (Q10).
+ * Wraps `measure` so that it runs only once for each large row. Measuring a row can take milliseconds, and a thousand
+ * calls can ask about the same row in one turn of the event loop (Q10).
  */
 export function memoizedSize<R extends LongColumns>(measure: (row: R) => number): (row: R) => number {
   const sizes = new WeakMap<R, number>();

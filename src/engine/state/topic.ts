@@ -22,9 +22,11 @@ import type { TrimMark } from './trim-marks.ts';
 import { NO_MARKS } from './trim-marks.ts';
 
 /**
- * The estimated memory of a topic and its parts. Measured for a topic with one log: 680 bytes with a waiting task, and
- * up to 1,290 bytes with a limit in its settings and a completed task. `lease` is computed, not measured: it is an
- * entry of the lease index, with the longest name of a worker.
+ * The estimated memory of each part of a topic. The numbers come from measuring a topic with one log. It took 680 bytes
+ * with a waiting task, and up to 1,290 bytes with a limit in its settings and a completed task.
+ *
+ * Only `lease` is computed instead: it is the size of an entry in the lease index, with the longest possible worker
+ * name.
  */
 const BYTES = { topic: 500, config: 800, log: 550, openLog: 450, openTask: 100, lease: 400, trimMark: 90 };
 export const OPEN_TASK_BYTES = BYTES.openTask;
@@ -80,8 +82,9 @@ export class Log {
    */
   readonly holes: ReadonlySet<number> | null = null;
   /**
-   * `turnsTaken` and `rank` are the log's own round-robin state, like those of `Topic`. Suppose a topic has ready tasks
-   * in tiers 0 and 9. A call that asks only for tier 9 sends only that log to the back, so tier 0 does not starve.
+   * `turnsTaken` and `rank` are the log's own round-robin state, like those of `Topic`. A lease call that asks only for
+   * tier 9 moves only that log to the back of the round robin. If it moved the whole topic, the topic's tasks in tier 0
+   * could starve.
    */
   readonly turnsTaken: number = 0;
   rank = 0;
@@ -217,7 +220,7 @@ export class Topic {
   newer: Topic | null = null;
   /** The topic's `estimatedBytes` when it joined its group. The group subtracts this when it removes the topic. */
   countedBytes = 0;
-  /** The number of the last commit that may change the topic. Eviction waits until that commit is durable. */
+  /** The number of the latest commit that may hold a change of the topic. Eviction waits until that one is durable. */
   lastCommit = 0;
 
   /** Whether the running decision has changed the topic. `State` owns this field. */
@@ -294,7 +297,8 @@ export class Topic {
   }
 
   /**
-   * Like `find`, but creates an empty log if the tier has none. An empty log is harmless, so no rollback removes it.
+   * Returns the log of a tier, and creates an empty one if there is none. A rollback leaves that log in place, because
+   * an empty log is harmless.
    */
   log(tier: number): Log {
     const known = this.find(tier);
@@ -348,16 +352,18 @@ export class Topic {
     for (const { open, marks, leased } of this.logs) {
       bytes += BYTES.log + marks.length * BYTES.trimMark;
       if (open === null) continue;
-      // Bounds `leased` by the open tasks. A damaged checkpoint could otherwise use up the budget of all topics.
+      // Caps `leased` at `open.size`. A damaged checkpoint with a huge `leased` would otherwise use up the whole
+      // budget.
       bytes += BYTES.openLog + open.size * BYTES.openTask + Math.min(leased, open.size) * BYTES.lease;
     }
     return bytes;
   }
 
   /**
-   * An upper bound for the memory that this topic and its prefixes take while a lease pins them. It assumes that the
-   * topic will get its own settings, and a log in every tier. It excludes future trim marks, because `Retention` stops
-   * adding them when memory is tight. It also excludes the leases, which are charged to their API keys.
+   * An upper bound for the memory of this topic and its prefixes while a lease keeps them resident. It assumes that the
+   * topic will get its own settings, and a log in every tier. It leaves out:
+   * - Future trim marks, because `Retention` stops adding them when memory is tight.
+   * - The leases, because they are charged to their API keys.
    */
   get maxPinnedBytes(): number {
     const growth = (DELAYED_TIER + 1 - this.logs.length) * BYTES.log + (this.row === null ? BYTES.config : 0);
@@ -387,8 +393,9 @@ export class Topic {
   }
 
   /**
-   * Whether more purged tasks precede the topic's next task than one lease call may cancel. Lease calls then skip the
-   * topic. Otherwise a lease by priority would serve no lower tier of any topic until the purge ends.
+   * Whether the topic's next task lies behind more purged tasks than one lease call may cancel. Lease calls then skip
+   * the topic. Otherwise calls that lease by priority would keep working on this tier, and the lower tiers of all
+   * topics would starve until the purge ends.
    */
   get isBehindPurge(): boolean {
     if (this.row?.purging !== 1) return false;
@@ -417,8 +424,8 @@ export class Topic {
     // The store does not keep the token bucket of the rate limit. So this assumes that the last lease emptied the
     // bucket, which keeps the topic within its rate.
     const limits = { lastLeaseAt, lastSettledAt, tokens: 0, refilledAt: lastLeaseAt };
-    // Computes `limits` only once. If `leasedAt` lies in the future, each call would otherwise set `lastLeaseAt` to
-    // now, and so restart the wait for the next lease.
+    // Saves the result, so that it is computed only once. `pastTime` turns a `leasedAt` in the future into now. So
+    // computing it on each call would restart the wait for the next lease each time.
     Object.assign(this, { limits });
     return limits;
   }

@@ -55,8 +55,8 @@ export function place(state: State, topic: Topic, content: Content, to: Destinat
 }
 
 /**
- * Builds a ready task row. It lists each column, because `content` may be a whole row whose lease and key must not be
- * copied.
+ * Builds a ready task row. It copies the columns one by one instead of spreading `content`. `content` may be the task's
+ * old row, and the new row must not inherit that row's lease and key.
  */
 const freshRow = (topic: string, content: Content, tier: number, id: number): TaskRow => ({
   // Keep the columns in the order of `TABLES`, so that V8 gives new, changed and loaded rows the same shape.
@@ -145,11 +145,12 @@ export function move(
 }
 
 /**
- * Whether `move` can update a task of an ordered topic in its row, so that the task keeps its position. A task needs a
- * new row to enter or leave the dead letters.
+ * Whether `move` can update a task of an ordered topic in its existing row, so that the task keeps its position. A task
+ * that enters or leaves the dead letters always needs a new row.
  *
- * A task that waits for its due time in its own row blocks the whole topic, even earlier tasks. So only a retry may
- * wait there. A retry is a task that was leased, and has either used an attempt or already has a due time.
+ * A task that waits in the log for its due time blocks the whole topic, even earlier tasks. So only a retry keeps its
+ * row when it gets a due time. Here a retry is a task that was leased, and has used an attempt or already has a due
+ * time.
  */
 const keepsPlace = (task: AnyTask, to: Destination): task is TaskRow =>
   !isDelayed(task) &&
@@ -157,7 +158,10 @@ const keepsPlace = (task: AnyTask, to: Destination): task is TaskRow =>
   task.tier !== DEAD_TIER &&
   ('dueAt' in to ? task.leasedAt !== null && (task.attempt > 0 || task.dueAt !== null) : to.tier !== DEAD_TIER);
 
-/** Whether `move` makes the store grow, because the task's old row stays until its retention is over. */
+/**
+ * Whether `move` would add a row to the store. It does if the task gets a new row and leaves a `moved` row in its log,
+ * which stays until its retention is over.
+ */
 export const addsRow = (topic: Topic, task: AnyTask, to: Destination): boolean =>
   !isDelayed(task) && !(topic.settings.ordered && keepsPlace(task, to));
 
@@ -246,7 +250,8 @@ function settlePointers(state: State, task: AnyTask, now: number): void {
   // `task.keepUntil`, and stays readable for another `retentionMs`.
   const foundUntil = task.keepUntil + (task.status === 'ready' ? settings.retentionMs : 0);
   for (const pointer of pointersOf(state, task)) {
-    // Keeps the `settledAt` from when the task became a dead letter, so that the dedup window does not restart.
+    // If the task was a dead letter, its pointer has a `settledAt` already. Keeping that time prevents the dedup window
+    // from restarting.
     const settledAt = pointer.settledAt ?? now;
     const windowMs = task.messageId === null || isByUid(pointer) ? 0 : dedupWindowOf(task.messageId, settings);
     // A pointer with `heldBy` must not expire: it records that an earlier task with this message id has not ended.
@@ -259,14 +264,14 @@ function settlePointers(state: State, task: AnyTask, now: number): void {
 }
 
 /**
- * Whether a task has survived a purge that freed its topic's message ids, and so keeps its message id (Q6). A purge of
- * a prefix first purges each topic, and then raises `generation`. A task that is enqueued in between is not purged, but
- * its `message` row has the old `generation`.
+ * Whether a task keeps its message id although a purge has freed the topic's message ids (Q6). This happens to a task
+ * that is enqueued during the purge of a prefix: after its topic was purged, but before the prefix's `generation`
+ * rises. The task is not purged, yet its `message` row has the old `generation`.
  */
 const hasSurvived = (topic: Topic, pointer: MessageRow, task: AnyTask | null): boolean =>
   pointer.settledAt === null && pointer.generation < topic.generation && task?.era === topic.era;
 
-/** Releases the debounced task, if any, that has waited for this task to end. */
+/** If a debounced task (see `HELD`) has waited for the task `ended`, ends that wait. */
 function releaseHeld(state: State, ended: AnyTask, now: number): void {
   if (ended.messageId === null) return;
   const message = state.get('message', { topic: ended.topic, key: messageIdKey(ended.messageId) });
@@ -289,7 +294,7 @@ export function endHold(state: State, messageId: string, message: MessageRow, no
   const windowMs = message.settledAt === null ? null : dedupWindowOf(messageId, topic.settings);
   const keepUntil = windowMs === null ? null : now + Math.max(windowMs, topic.settings.retentionMs);
   state.put('message', message, changed(message, { heldBy: null, heldDueAt: null, keepUntil }));
-  // A purged task is not moved, because the purge looks for it among the delayed tasks to cancel it.
+  // Leaves a purged task (one of an older era) among the delayed tasks, because the purge will cancel it there.
   if (held === null || !isHeld(held) || held.era < topic.era) return;
   const dueAt = message.heldDueAt ?? now;
   move(state, held, dueAt > now ? { dueAt } : { tier: tierIn(topic, held.priority) }, {}, now);
@@ -311,7 +316,7 @@ export function find(state: State, topic: Topic, id: unknown, now: number): AnyT
 
 /**
  * Returns the task that a `message` row points to.
- * @param uid the expected task. Null: accept any task, unless a purge has freed its message id
+ * @param uid the uid that the task must have. Null: any task matches, except one whose message id a purge has freed
  */
 export function resolvePointer(state: State, topic: Topic, key: string, uid: string | null): AnyTask | null {
   const row = state.get('message', { topic: topic.name, key });

@@ -15,14 +15,14 @@ export interface TrimMark {
   /** The completion cursor at the end of the window. Null: the window is still open. */
   readonly to: number | null;
   /**
-   * The segments that must not be deleted before this mark is due, in ascending order. Each lies above the completion
-   * cursor's segment, and had a task settled during the window. If `withSegment` merges two ranges, the segments
-   * between them are kept too.
+   * The segments in which a task was settled during the window, in ascending order. They must not be deleted before
+   * this mark is older than the retention. Only segments above that of the completion cursor are listed. The list may
+   * also include segments in between, because `withSegment` merges ranges.
    */
   readonly kept: readonly SegmentRange[];
-  /** After the retention has passed: the segments between the cursors that are yet to be deleted. Not stored. */
+  /** The segments between the cursors that still await deletion, once the mark's retention is over. Not stored. */
   readonly left?: readonly number[];
-  /** The id at which deletion resumes, if the first segment of `left` is partly deleted. It is not stored. */
+  /** If the first segment of `left` is partly deleted: the id at which its deletion resumes. Not stored. */
   readonly partlyTo?: number;
 }
 
@@ -30,7 +30,7 @@ export interface TrimMark {
 export const NO_MARKS: readonly TrimMark[] = [];
 export const NO_RANGES: readonly SegmentRange[] = [];
 
-/** How many values `formatMarks` stores for each mark: `at`, `spanMs` and its position. */
+/** How many values `formatMarks` stores for each mark: `at`, `spanMs`, and a `Position` with `to` and `kept`. */
 const FIELDS = 3;
 /** The most ranges in `TrimMark.kept`, so that checkpoints stay small. */
 const MAX_RANGES = 16;
@@ -72,14 +72,14 @@ export function parseMarks(text: string, now: number): readonly TrimMark[] {
   return Array.from({ length: count }, (_, index) => {
     const [at = now, spanMs = 0, to = 0, ...bounds] = values.slice(FIELDS * index, FIELDS * (index + 1)).flat();
     const kept = bounds.flatMap((first, i): SegmentRange[] => (i % 2 === 0 ? [[first, bounds[i + 1]!]] : []));
-    // Caps the time at now. It lies in the future if the clock was ahead when it was stored.
+    // Caps `at` at `now`. A stored time lies in the future if the clock was ahead when it was written.
     return { at: Math.min(at, now), spanMs, to: index === count - 1 ? null : to, kept: kept.length ? kept : NO_RANGES };
   });
 }
 
 /**
- * Whether stored marks lie in the future, because the clock was ahead when they were written. It also returns true for
- * unreadable marks, so that the caller loads the topic and the load quarantines it.
+ * Whether a stored mark lies in the future, because the clock was ahead when it was written. Also returns true if the
+ * marks are unreadable. The caller then loads the topic, and the load quarantines it.
  */
 export function areMarksAhead(text: string | null, now: number): boolean {
   try {

@@ -54,7 +54,10 @@ export class UndoLog {
     this.#entries = { inverse, a, b, c, older: this.#entries };
   }
 
-  /** Assigns a read-only field that exists only in memory. The columns of a checkpoint change through `State.edit`. */
+  /**
+   * Assigns a read-only field, and records how to undo that. It is for fields that exist only in memory: change the
+   * columns of a checkpoint through `State.edit` instead.
+   */
   set<T extends object, F extends Exclude<keyof T, keyof CheckpointRow>>(target: T, field: F, value: T[F]): void {
     const before = target[field];
     if (value === before) return;

@@ -1,4 +1,7 @@
-/** These fields are not copied: they may be large, and each answer parses them anew. */
+/**
+ * `copyAnswer` keeps the values of these fields by reference. They may be large, and need no copy, because each answer
+ * parses them anew.
+ */
 const CONTENT_FIELDS: ReadonlySet<string> = new Set(['payload', 'result', 'progress', 'metadata']);
 
 /**

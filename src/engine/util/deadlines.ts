@@ -15,8 +15,9 @@ export const UNRECORDED: Recorder = { record: () => {} };
 
 export class Deadlines {
   /**
-   * When `due` should be called next. It may be early, because a deletion does not raise it. In a large map it may be
-   * slightly late (`KNOBS.deadlinesPerPauseMs`). Infinity: no id has a deadline.
+   * When to call `due` next. Infinity: no id has a deadline. The time may be too early, because deleting an id does not
+   * update it. In a large map it may be slightly late, because `due` leaves a pause between scans
+   * (`KNOBS.deadlinesPerPauseMs`).
    */
   nextAt = Number.POSITIVE_INFINITY;
   readonly #times = new Map<number, number>();
@@ -54,8 +55,8 @@ export class Deadlines {
   }
 
   /**
-   * Returns the due ids in ascending order. The new `nextAt` does not cover them, so the caller must delete each one or
-   * set its deadline again.
+   * Returns the due ids in ascending order, and recomputes `nextAt` from the other ids. So the caller must delete each
+   * returned id, or set its deadline again. Otherwise no timer would fire for that id.
    */
   due(now: number): readonly number[] {
     const due: number[] = [];

@@ -23,7 +23,7 @@ export class PrefixIndex<T> {
     for (const values of this.setsOf(name)) yield* values;
   }
 
-  /** Like `of`, but returns the values of each prefix as a set. A set keeps its identity while it has values. */
+  /** Like `of`, but returns one set for each prefix. A prefix keeps the same `Set` object as long as it has values. */
   setsOf(name: string): ReadonlySet<T>[] {
     const sets: ReadonlySet<T>[] = [];
     for (const length of this.#lengths.keys()) {

@@ -86,9 +86,10 @@ export class RankSearch<T extends Named> {
   }
 
   /**
-   * Walks down to one end of the range of names with the prefix, and adds the matching nodes. It also adds each match's
-   * `inner` subtree unchecked: those names lie between two matches, so they match too.
-   * @param outer `left` walks to the first name of the range, `right` to the last
+   * Adds the nodes of a subtree whose names start with the prefix, by walking down to the first or last such name. At
+   * each matching node, it adds the whole `inner` subtree without a check. The names there sort between two matching
+   * names, so they match too.
+   * @param outer `left` walks to the first matching name, `right` to the last
    */
   #addEdge(from: Node<T> | null, prefix: string, outer: 'left' | 'right', inner: 'left' | 'right'): void {
     for (let node = from; node !== null;) {

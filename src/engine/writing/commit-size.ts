@@ -9,8 +9,8 @@ import type { State } from '../state/state.ts';
 import { jsonBytes, stepBytes } from '../state/task-row.ts';
 
 /**
- * The maximum size of one decision's changes. A decision above it fails alone (Q10). Otherwise the commit could exceed
- * the store's limit of 12 MiB, which would fail the calls of all tenants in that commit.
+ * The maximum size of one decision's changes. A larger decision fails before it joins a commit (Q10). Otherwise the
+ * commit could exceed the store's limit of 12 MiB, which would fail the calls of all tenants in that commit.
  */
 export const MAX_WRITTEN_BYTES = 10 * 1024 * 1024;
 
@@ -18,7 +18,10 @@ export const MAX_WRITTEN_BYTES = 10 * 1024 * 1024;
 const ROW_BYTES = 300;
 /** The estimated size of a checkpoint, or of the sums of a prefix. */
 const COUNTS_BYTES = 150;
-/** A local commit is full, and is sent at once, when its rewritten large rows reach this share of a step's bytes. */
+/**
+ * A local commit is full once its changed large tasks reach this share of a step's byte limit (see `rewriteBytes`). A
+ * full commit is sent at once.
+ */
 const FULL_COMMIT_OF_STEP = 1 / 2;
 /** This many new tasks in different topics fill a local commit. It is then sent at once. */
 const SCATTERED_TASKS = 150;
@@ -66,16 +69,16 @@ export function newContentBytes(changedRows: readonly Change[], below = Number.P
 export const roughDecisionBytes = ({ changedRows }: State): number => changedRows.length * ROW_BYTES;
 
 /**
- * Converts the rows that the latest decision has trimmed (deleted after their retention) into bytes of a local commit.
- * Deleting rows is quick to decide, but slow to commit. So `trimRows` rows count as a full commit, which is sent at
- * once. Its duration then counts against the time limit of the step scheduler (Q10).
+ * Returns how many bytes the latest decision's trimmed rows (deleted after their retention) count towards the size
+ * limit of a local commit. Deleting rows is quick to decide, but slow to commit. So `trimRows` rows count as a full
+ * commit. A full commit is sent at once, so the step scheduler counts its duration as part of the step (Q10).
  */
 export const trimBytes = ({ trimmedRows }: State, trimRows: number): number =>
   trimmedRows * Math.ceil(KNOBS.recordBytes / trimRows);
 
 /**
- * Converts the large tasks that the latest decision has changed into bytes of a local commit, as `trimBytes` does. A
- * change of one column is quick to decide, but the store writes the whole row.
+ * Returns how many bytes the latest decision's changes to large tasks count towards the size limit of a local commit.
+ * Changing one column is quick to decide, but slow to commit, because the store rewrites the whole row.
  * @param stepLimit the most bytes of large rows in one step
  */
 export function rewriteBytes({ changedRows }: State, stepLimit: number): number {
@@ -88,8 +91,8 @@ export function rewriteBytes({ changedRows }: State, stepLimit: number): number 
 }
 
 /**
- * Converts the new tasks of the latest decision into bytes of a local commit, as `trimBytes` does. Each task dirties
- * several pages of the file, unless the previous task has the same topic.
+ * Returns how many bytes the latest decision's new tasks count towards the size limit of a local commit. Only a task
+ * whose topic differs from the previous task's counts, because it dirties several more pages of the database file.
  */
 export function scatterBytes({ changedRows }: State): number {
   let [topics, last] = [0, ''];

@@ -53,7 +53,10 @@ export class ContentWriteAhead {
     if (wait !== null) throw new CacheMiss([wait]);
   }
 
-  /** Returns the write that a call must wait for, and starts it if it is the call's own. Null: there is none. */
+  /**
+   * Returns what a call must wait for: earlier calls that append to the same logs, or else the write of its own large
+   * content, which this method starts. Null: the call need not wait.
+   */
   #check(call: object, changes: readonly Change[]): WriteRequest | null {
     const pending = this.#pending.get(call);
     if (changes.length === 0 || pending?.release) return null;

@@ -13,7 +13,10 @@ import type { Commit, State } from '../state/state.ts';
 
 /** How long callers wait for a commit before they get `outcome-unknown`. The store may still apply the commit later. */
 const CALLER_TIMEOUT_MS = 20_000;
-/** How long after `CALLER_TIMEOUT_MS` new decisions are still accepted, so that timed-out calls can release leases. */
+/**
+ * How long the engine still accepts new decisions after a commit has exceeded `CALLER_TIMEOUT_MS`. The calls that have
+ * timed out need this time to release their leases.
+ */
 const STALLED_MS = 5_000;
 /** How long a commit may be in flight before a remote store counts as down. */
 const STORE_LATE_MS = 2_000;
@@ -23,8 +26,9 @@ const STORE_LATE_MS = 2_000;
  */
 const FAILING_MS = 5_000;
 /**
- * How many full commits may be unconfirmed before `isBehind` is true. The lower limit, `besideTenants`, applies while a
- * tenant is active, to keep its calls fast. That limit costs throughput, because each throttled decision runs twice.
+ * How many full commits may be unconfirmed before `isBehind` is true.
+ * - `besideTenants` applies while a tenant is active. It is low, to keep the tenant's calls fast.
+ * - `usual` applies otherwise. It is higher, because throttling costs throughput: a throttled decision runs twice.
  */
 const BACKLOG_COMMITS = { besideTenants: 2, usual: 16 };
 
@@ -38,8 +42,8 @@ interface SentCommit {
   /** Whether the store has refused the commit. This is set at once; the store's promise rejects a little later. */
   isRefused: boolean;
   /**
-   * Whether the commit has gone unanswered for too long. It is set by a timer instead of read from the clock, so that a
-   * server that wakes from a freeze can first read the store's answer.
+   * Whether the commit has gone unanswered for too long. A timer sets this flag. A comparison with the clock would
+   * report a stall as soon as a frozen server wakes up, before the server can read the store's answer.
    */
   isStalled: boolean;
 }
@@ -167,8 +171,8 @@ export class GroupCommit {
   }
 
   /**
-   * Makes an empty commit, unless one is in flight or was sent in the last `idleMs`. `isLate` watches commits, so
-   * without this it could not detect an outage on an idle server.
+   * Makes an empty commit, unless one is in flight or was sent in the last `idleMs`. Without these commits, an idle
+   * server would not notice an outage of the store, because `isLate` only watches commits.
    * @throws FencedError if the store has fenced any commit of this server, not only a heartbeat
    */
   async heartbeat(idleMs: number): Promise<void> {
@@ -183,8 +187,8 @@ export class GroupCommit {
   }
 
   /**
-   * Runs `flush` in a later callback. A flush sends the changes of all calls, so its duration should not count against
-   * the server time of the caller's API key.
+   * Runs `flush` in a later callback. That keeps the flush out of the server time that is charged to the caller's API
+   * key. Charging it would be unfair, because a flush sends the changes of all calls.
    */
   flushSoon(): Promise<void> {
     return new Promise((resolve) => this.#env.soon(() => resolve(this.flush())));

@@ -23,7 +23,9 @@ import { KeyedMutex } from '../util/keyed-mutex.ts';
 import { addsData, decisionBytes, newContentBytes } from './commit-size.ts';
 
 const TURN_MS = 10;
-/** The bytes that one turn grants: 2 KiB. So a backlog still admits 200 KB a second, and no decision starves. */
+/**
+ * The bytes that one turn grants: 2 KiB. So even during a backlog, 200 KB pass each second, and no decision starves.
+ */
 const turnBytes = (): number => KNOBS.recordBytes / 512;
 const LONGEST_WAIT_MS = 10_000;
 const TOO_FAST = 'Writes arrive faster than the database stores them; try again in a moment, or send less at once';
@@ -60,8 +62,8 @@ export class WriteThrottle {
   readonly #topics = new KeyedMutex();
   readonly #turns = new FairSemaphore(1);
   /**
-   * Without a backlog, only one decision of each size class (a power of two) takes turns at a time. Otherwise many
-   * large decisions would be admitted together, and cause the next backlog.
+   * One lock for each size class (a power of two) of decisions. Once a backlog has ended, a waiting decision needs its
+   * class's lock to take turns. Otherwise many large decisions would be admitted together, and cause the next backlog.
    */
   readonly #sizeClasses = Array.from({ length: 33 }, () => new FairSemaphore(1));
   #waiting = 0;
@@ -79,8 +81,8 @@ export class WriteThrottle {
 
   /** Aborts the running decision if it must wait for its turn. @throws Throttled */
   guard(): void {
-    // Queues behind waiting decisions even without a backlog. Otherwise new calls would starve the waiting ones,
-    // because callers send their next call just as a commit ends.
+    // If other decisions are waiting, a new one is throttled even without a backlog. Callers send their next call just
+    // as a commit ends and the backlog clears. So new calls would otherwise overtake the waiting ones for ever.
     const write = this.#waiting > 0 || this.#hasBacklog ? writeOf(this.#engine.state) : null;
     if (write !== null) throw new Throttled(write);
   }
@@ -149,7 +151,8 @@ function writeOf(state: State): Write | null {
   if (bytes <= turnBytes() && !changedRows.some(task === undefined ? isInsert : addsData)) return null;
   const row = (change.after ?? change.before)!;
   const topic = 'topic' in row ? row.topic : state.firstTopic;
-  // Gives a decision without tasks a separate queue, so that pausing a topic does not wait behind its enqueues.
+  // Appends a newline to the name if the decision changes no task, which gives it a separate queue. So a call that
+  // pauses a topic does not wait behind the topic's enqueues.
   return { topic: task === undefined ? `${topic}\n` : topic, bytes };
 }
 

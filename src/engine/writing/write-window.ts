@@ -10,8 +10,9 @@ import { FairSemaphore } from '../../core/fair-semaphore.ts';
 import { KNOBS } from '../../core/knobs.ts';
 
 /**
- * Fractions of `KNOBS.recordBytes`. `window`: the bytes that all unconfirmed steps may write together. `step`: the
- * bytes that a step reserves before its real size is known.
+ * Two sizes, as fractions of `KNOBS.recordBytes`:
+ * - `window`: the bytes that all unconfirmed steps may write together.
+ * - `step`: the bytes that a step reserves before its real size is known.
  */
 const SHARE_OF_RECORD = { window: 1 / 2, step: 1 / 16 };
 
@@ -57,8 +58,8 @@ export class WriteWindow {
       // Fails at once during an outage. Otherwise each batch of waiting steps would wait for its own time-out.
       if (this.#engine.commits.isLate) throw new QueueError('store-unavailable');
     };
-    // A step with `loadedBytes` holds a part of the read budget, which other tenants need. So it queues under the name
-    // '' (no tenant) instead of behind its own tenant's steps, and frees the budget sooner.
+    // A step with `loadedBytes` holds a part of the read budget, which other tenants need. To free that budget sooner,
+    // the step queues under the name '' (no tenant), not behind its own tenant's steps.
     const beforeRerun = (loadedBytes: number) =>
       this.#engine.steps.resume().then(() => reserve(loadedBytes > 0 ? '' : topic, loadedBytes));
     try {

@@ -55,7 +55,9 @@ declare module 'fastify' {
   }
 }
 
-/** After a GET request of this length, the server refreshes its cache of keys before it checks the key again. */
+/**
+ * If a read has run longer than this, the server refreshes its cache of keys and rechecks the key before it answers.
+ */
 const LONG_MS = 1_000;
 
 /**
@@ -142,9 +144,9 @@ export function controlAccess(
 }
 
 /**
- * Whether a call settles, extends or watches leases, or keeps a worker present. No rate applies to these calls, because
- * refusing them makes healthy tasks lose their leases. `KeyScheduler` still keeps a flood from delaying other keys
- * (Q10).
+ * Whether a call settles, extends or watches leases, or is a worker's presence request. These calls are exempt from
+ * rate limits, because refusing them would make healthy tasks lose their leases. `KeyScheduler` still keeps a flood of
+ * them from delaying other keys (Q10).
  */
 const isAboutHeldLeases = ({ routeOptions }: FastifyRequest): boolean =>
   routeOptions.url?.startsWith('/v1/leases/') === true;
@@ -156,8 +158,8 @@ export const isFromPeer = ({ headers: { authorization } }: FastifyRequest, peers
   peers.knows(authorization.slice('Bearer '.length));
 
 /**
- * The API key whose call a peer forwards. The peer has checked the key, so this server only charges the call to it
- * (Q10).
+ * Returns the API key of the client whose call a peer has forwarded, or null. The peer has already authenticated the
+ * client. This server needs the key only to charge the call to the key's account (Q10).
  */
 function forwardedKey(request: FastifyRequest, keys: Keyring, peers: PeerAnswers | undefined): KeyRow | null {
   const id = request.headers[PEER_KEY_HEADER];

@@ -42,7 +42,7 @@ function refusalOf(request: FastifyRequest, hosts: HostRules, isStopping: boolea
   // Prevents CSRF: any web page can make a browser send a bodiless POST to this server, without a CORS preflight.
   if (!isSafe(request.method) && isCrossOrigin(headers))
     return new QueueError('forbidden', 'The server refuses changes from web pages of other origins');
-  // Tests the route if there is one, because the URL may have escapes.
+  // Refuses API calls during a shutdown. Prefers the route's pattern, because a URL can spell `/v1/` as `/%761/`.
   return isStopping && (routeOptions.url ?? request.url).startsWith('/v1/') ? new QueueError('shutting-down') : null;
 }
 
@@ -66,8 +66,8 @@ function acceptsHost({ anyHost = false, anyAddress = false, allowedHosts = [] }:
 const isSafe = (method: string): boolean => method === 'GET' || method === 'HEAD' || method === 'OPTIONS';
 
 /**
- * Whether a request is cross-origin. Prefers Sec-Fetch-Site to Origin, because a proxy may have changed the Host
- * header.
+ * Whether a request is cross-origin. Uses the header Sec-Fetch-Site if present. The fallback, comparing Origin with
+ * Host, is less reliable, because a proxy may have changed Host.
  */
 function isCrossOrigin({ 'sec-fetch-site': site, origin, host }: IncomingHttpHeaders): boolean {
   if (site !== undefined) return site !== 'same-origin' && site !== 'none';

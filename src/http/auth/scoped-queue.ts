@@ -94,8 +94,8 @@ export class ScopedQueue extends QueueBase implements TopicQueue {
             this.checkPrefixQuota(topic).then(() => invoke(this.#queue, name, args)),
           );
         if (mayUse(this.#prefixes, checkTopics(topic))) return invoke(this.#queue, name, args);
-        // Refuses `drained` for a prefix wider than the key's, such as `a/*` for a key limited to `a/b/`. The call on
-        // `NOWHERE` below would answer "drained" even while `a/b/` has tasks.
+        // Refuses `drained` for a prefix wider than the key's, such as `a/*` for a key limited to `a/b/`. Otherwise the
+        // code below would ask about the empty topic `NOWHERE`, and answer "drained" even while `a/b/` has tasks.
         if (name === 'drained' && isPrefix(topic) && narrowPrefix(this.#prefixes, topic.slice(0, -1)).length > 0)
           throw outsidePrefixes('topics', this.#prefixes);
         const answer = await invoke(this.#queue, name, args.with(0, NOWHERE));

@@ -53,8 +53,8 @@ export class Handshakes {
   readonly #log: DebugLogger | null;
   readonly #handshakeMs: number;
   /**
-   * The TCP sockets before the end of their handshake, by remote address and port. `secureConnection` looks them up by
-   * that endpoint, because a TLS socket does not expose its TCP socket.
+   * The TCP sockets whose handshake has not finished, by remote address and port. That key lets the `secureConnection`
+   * listener find an entry: the listener gets only the TLS socket, which does not expose its TCP socket.
    */
   readonly #pending = new Map<string, Socket>();
 

@@ -33,7 +33,8 @@ export async function checkRepetition(
   const [first, ...others] = keyed;
   if (first === undefined) return false;
   const answer = await differs(first);
-  // The key is new, or its first task was refused or is past its retention.
+  // The first task is not stored, so the key counts as new. That is a guess: an earlier call's first task may have been
+  // refused, or be past its retention.
   if (answer === null && mayBeNew) return false;
   if (answer) throw reused(key, first.index);
   for (let at = 0; at < others.length; at += CONCURRENT_READS) {

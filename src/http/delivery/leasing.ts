@@ -44,8 +44,8 @@ export class Leasing {
   }
 
   /**
-   * Leases ready tasks, or long-polls. A long poll reserves no budget, so it releases any leased tasks that exceed the
-   * budget, unless the server is stopping.
+   * Leases ready tasks, or long-polls. A long poll reserves no capacity in the task budget, so it may lease more tasks
+   * than fit. This method then releases the excess, unless the server is stopping.
    * @throws QueueError `busy` if the budget is full; `unauthenticated` if the key was revoked while the call waited
    */
   async lease(
@@ -56,11 +56,11 @@ export class Leasing {
   ): Promise<readonly LeasedTask[]> {
     const tasks = await this.#deliveries.track(this.#lease(reply, caller, request, signal));
     await this.#waits.noticeDisconnects();
-    // A server that stops may have no time to release tasks, so it withholds nothing.
+    // Sends all tasks during a shutdown, even if `runsSuspect` is set. There may be no time left to release any.
     if (!runsSuspect || this.#waits.isStopping) return tasks;
-    // `runsSuspect` means that the worker is running a task that may crash it. So the server withholds the tasks that
-    // one more crash would dead-letter, and releases them with a delay. The worker could not reliably release them
-    // itself, because it often freezes before it dies.
+    // `runsSuspect` means that the worker is running a task that may crash the worker. A crash would dead-letter the
+    // tasks in `atRisk`, so the server releases them with a delay instead of sending them. The server cannot leave that
+    // release to the worker, because a worker often freezes before it dies.
     const atRisk = tasks.filter(isAtRisk);
     if (atRisk.length > 0) this.#discard(reply, caller.queue, atRisk, SUSPECT_SNOOZE_MS);
     return tasks.filter((task) => !isAtRisk(task));

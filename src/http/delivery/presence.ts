@@ -26,11 +26,17 @@ export class Presence {
   readonly #present: PresentWorker[];
   /** For each key, the timer of each disconnected worker, the oldest first. */
   readonly #absent = new Map<Account, Map<string, NodeJS.Timeout>>();
-  /** Each key's last queued `endLeases` call. The calls run in sequence, because each scans the topics of the key. */
+  /**
+   * The latest `endLeases` call of each API key. The key's next call waits for it, because each call is costly: it
+   * scans the key's topics.
+   */
   readonly #lastCalls = new WeakMap<Account, Promise<void>>();
   #isStopped = false;
 
-  /** @param present the shared list of live workers. This class adds an entry per connection and per reconnect timer */
+  /**
+   * @param present the shared list of workers that count as alive. This class keeps one entry in it for each open
+   * presence request, and one for each disconnected worker that still has time to reconnect
+   */
   constructor(waits: LongPolls, log: QueueLogger | null, present: PresentWorker[]) {
     this.#waits = waits;
     this.#log = log;

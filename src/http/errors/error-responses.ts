@@ -84,8 +84,8 @@ export function answersClientErrors(budgets: Budgets | null): (error: NodeJS.Err
     const isOverflow = error.code === 'HPE_HEADER_OVERFLOW';
     if (isLate) budgets?.countRefusal('slow-request');
     if (isOverflow) budgets?.countRefusal('headers');
-    // Sends no error while an earlier request on the connection is unanswered: the client would match it to that
-    // request.
+    // `answering` is the response in progress on this connection, if any. If it belongs to an earlier request, the
+    // server closes without an error answer, because the client would take the error as the answer to that request.
     const answering = (socket as Socket & { readonly _httpMessage?: ServerResponse | null })._httpMessage;
     const isItself = isLate && answering?.headersSent === false && !answering.req.complete;
     const isLost = error.code === 'ECONNRESET' || /^ERR_(?:SSL|TLS)_/.test(error.code ?? '');

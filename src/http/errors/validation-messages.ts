@@ -54,7 +54,7 @@ function issueOf(error: ErrorObject): InputIssue {
     default: {
       const isChoice = error.keyword === 'oneOf' && isObject(error.data);
       const fault = isChoice ? 'must have either a payload or a payloadBase64' : `is not ${ruleOf(schema)}`;
-      // Names both cases, because the validator gets null for a missing body as well as for the body `null`.
+      // Says "nothing (or null)", because the validator gets null both for a missing body and for the body `null`.
       const value = path === '' && error.data === null ? 'nothing (or null)' : showValue(error.data);
       return { path, message: `${value} ${fault}${exampleOf(schema)}` };
     }

@@ -40,24 +40,25 @@ const STRING_COPIES = 3;
 /** The extra memory to reserve for each JSON field. In the worst case, V8 makes a hidden class for each one. */
 const FIELD_BYTES = 100;
 /**
- * When memory is short, the server may replace the answer to a write with `outcome-unknown`. It does so only if the
- * answer is larger than:
+ * The size up to which the server always sends the answer to a write. When memory is short, the server may replace a
+ * larger answer with `outcome-unknown`. The size is:
  * - `bytes + factor × body size`, if the answer fits into the API key's share of memory;
  * - otherwise `bytesOverShare`, plus the memory that the request already holds in the pool for answers.
  */
 const FREE_ANSWER = { bytes: 128 * 1024, factor: 8, bytesOverShare: 4 * 1024 };
-/** A long poll reserves `bytes` of memory for each topic or lease that it watches, unless it watches at most `free`. */
+/** A long poll that watches more than `free` topics or leases reserves `bytes` of memory for each of them. */
 const WATCHED = { bytes: 400, free: 50 };
 /**
- * The limits on a key's abandoned calls, whose handlers still run although the client has disconnected. At a limit, the
- * server refuses the key's new calls of that `Budget`. So abandoned enqueues do not keep workers from settling.
- * - `unbudgeted`: nothing else bounds these calls, and a purge or a redrive can run for minutes.
- * - `budgeted`: each call holds up to about 100 KB outside the budgets. Otherwise only its connection would bound that.
+ * The limits on a key's abandoned calls, whose handlers still run although the client has disconnected. The server
+ * counts and refuses calls separately for each `Budget`, so abandoned enqueues never block settlements.
+ * - `unbudgeted`: for routes without a `Budget`. Nothing else bounds their calls, and a purge can run for minutes.
+ * - `budgeted`: for all other routes. Each of their calls holds up to about 100 KB that no budget counts. After a
+ *   disconnect, the limit of connections no longer bounds that memory.
  */
 const MAX_ABANDONED = { unbudgeted: 64, budgeted: 256 };
 /**
- * How far a key's running calls, abandoned or not, may exceed the server's limit of connections. `MAX_ABANDONED` is not
- * enough, because a key can start thousands of pipelined calls and then abandon them all.
+ * A key may run as many calls at once as the server allows connections, plus this many. `MAX_ABANDONED` alone is not
+ * enough: it applies only after a disconnect, when a key may have started thousands of pipelined calls.
  */
 const EXTRA_CALLS = { usual: 256, settle: 512 };
 
@@ -191,8 +192,8 @@ export class Admission {
       );
     }
     const chargedBytes = this.#bodyBytes;
-    // Also reserves the memory for parsing the body, before the body arrives. Otherwise uploads could fill the pool,
-    // and none of them could be parsed.
+    // Reserves memory for the body and, in advance, for parsing it. Otherwise unparsed bodies could fill the pool, and
+    // leave no memory to parse any of them.
     this.#reserveForBody(bytes, (STRING_COPIES - 1) * bytes);
     this.#context.keyScheduler.chargeBytes(this.#account, bytes, chargedBytes);
   }

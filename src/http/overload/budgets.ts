@@ -35,14 +35,14 @@ export interface BudgetUsage {
 const INPUT_OF_MEMORY = 3 / 4;
 const ANSWERS_OF_REST = 3 / 4;
 /**
- * One request's estimated memory counts only up to this fraction of its API key's share. That leaves room for the key's
- * small calls.
+ * A request's estimated memory is capped at this fraction of its API key's share. So one large request leaves room for
+ * the key's small calls.
  */
 const ESTIMATE_OF_SHARE = 7 / 8;
 const ENQUEUES_OF_TASKS = 1 / 4;
 /**
- * For `SHORT_MS` after a lease call has lacked capacity, all running enqueues together may hold only this many tasks.
- * It is also the minimum of the usual limit, `#maxEnqueued`.
+ * The number of tasks that running enqueues may always hold together, if the task budget has room. While lease calls
+ * lack capacity (see `SHORT_MS`), enqueues are throttled to this number.
  */
 const ENQUEUES_AT_LEAST = 16;
 
@@ -110,7 +110,7 @@ export class Budgets {
   #reserved = 0;
   /** Leased tasks that are being released. */
   #returning = 0;
-  /** When the latest lease call ended, if the task budget gave it fewer tasks than it wanted. Otherwise -Infinity. */
+  /** The end time of the latest lease call, if the task budget cut that call short. Otherwise -Infinity. */
   #shortAt = Number.NEGATIVE_INFINITY;
 
   /**
@@ -157,8 +157,9 @@ export class Budgets {
   }
 
   /**
-   * Whether a key may reserve `amount` more of a budget. A key with no other reservation may exceed its share.
-   * Otherwise a large request could never run. But it must leave other keys some memory for their answers.
+   * Whether a key may reserve `amount` more of a budget. Normally the amount must fit into the key's share. But a
+   * request that is the key's only user of the budget may exceed the share, so that large requests can run. In the pool
+   * `rest`, even that request must leave some memory for the answers of other keys.
    * @param own how much the request has reserved already
    */
   fitsShare(account: Account, what: 'input' | 'rest' | 'enqueued' | 'tasks', amount: number, own: number): boolean {
@@ -213,9 +214,9 @@ export class Budgets {
   }
 
   /**
-   * Reserves memory for an answer. Any answer fits if no other request uses the pool, so large ones can be sent. A tiny
-   * answer may also use the part of the pool that is kept for requests.
-   * @param own how much the answer's request has already reserved in the same pool (`this.rest`)
+   * Reserves memory for an answer. Answers may normally fill the pool `rest` up to the fraction `ANSWERS_OF_REST`, and
+   * tiny answers may fill all of it. If no other request uses the pool, an answer of any size is accepted.
+   * @param own how much the answer's request has already reserved in the same pool
    * @returns false if the answer does not fit
    */
   takeAnswer(bytes: number, own: number): boolean {
@@ -303,8 +304,8 @@ export class Budgets {
 
   /** Reserves capacity for tasks to lease. @returns how many tasks fit */
   reserveLeases(tasks: number): number {
-    // Each concurrent call reserves only a fraction of the free capacity. Most calls ask for more tasks than are ready,
-    // so full reservations would starve the next call.
+    // While other lease calls hold reservations, this call reserves at most 1/PARTS of the free capacity. Most calls
+    // ask for more tasks than are ready, so reserving the full amount would needlessly starve the next call.
     const some = this.#reserved === 0 ? tasks : Math.min(tasks, Math.ceil(this.roomForLeases(tasks * PARTS) / PARTS));
     const room = this.roomForLeases(some);
     this.#reserved += room;
@@ -331,8 +332,8 @@ export class Budgets {
   async returning(leases: number, release: () => Promise<unknown>): Promise<void> {
     const held = this.#leasedCount();
     const released = release();
-    // `#tasks` subtracts `#returning` from `#leasedCount()`. Leases that `release()` has ended synchronously are
-    // already missing from that count. Adding them to `#returning` would subtract them twice.
+    // `pending` counts only the leases that have not ended yet. `release()` may end some leases synchronously, which
+    // already lowers `#leasedCount()`. If `#returning` included those too, `#tasks` would subtract them twice.
     const pending = Math.max(0, leases - (held - this.#leasedCount()));
     this.#returning += pending;
     await released.finally(() => {

@@ -24,7 +24,8 @@ const GUESTS = 256;
 /** How long a guest (a connection over the limit) has to send its request. */
 const GUEST_MS = 1_000;
 /**
- * A connection that has been idle for less than this is not replaced, because its client is probably about to use it.
+ * How long a connection must be idle before the server may close it to make room for another. A connection that was
+ * used more recently will probably be used again soon.
  */
 const IDLE_MS = 1_000;
 
@@ -101,7 +102,7 @@ export class Connections {
     for (const connection of this.#byAddress.values()) if (connection.account === account) connection.socket.destroy();
   }
 
-  /** Counts a connection for an account. @returns the limit that leaves no room for it, or null */
+  /** Charges a connection to an account. @returns null on success; otherwise the limit that has been reached */
   #charge(connection: Connection, account: Account): Limit | null {
     if (account === connection.account) return null;
     // `isCounted` is false for a guest, and for a peer's connection that a proxy now reuses for a client.
@@ -120,7 +121,8 @@ export class Connections {
   #promote(guest: Connection, account: Account): boolean {
     if (this.#count(guest)) return true;
     const [oldest] = this.#anonymous;
-    // On a server that requires no keys, ordinary clients are anonymous too, and no caller has a key.
+    // Only a caller with an API key may evict an anonymous connection. Otherwise, on a server that requires no keys,
+    // ordinary clients would evict each other.
     if (oldest !== undefined && account.key !== null) this.#evict(oldest);
     else this.#closeIdle(account);
     return this.#count(guest);
@@ -136,7 +138,7 @@ export class Connections {
     });
   }
 
-  /** Closes the connection of an account that has been idle the longest, unless that is less than `IDLE_MS`. */
+  /** Closes the account's longest-idle connection, if that connection has been idle for at least `IDLE_MS`. */
   #closeIdle(account: Account): void {
     const [entry] = this.#idleOf(account);
     if (entry === undefined) return;

@@ -22,11 +22,11 @@ type Amounts = Record<Holding, number>;
 const noAmounts = (): Amounts => ({ connections: 0, input: 0, rest: 0, enqueued: 0, tasks: 0, absences: 0 });
 
 /**
- * The number of calls of each kind that one key runs at once. It bounds the memory of their answers, which no budget
- * counts while they are being built.
+ * The maximum number of calls of each kind that one key may run at once. These limits bound the memory of answers that
+ * are still being built, because no budget counts that memory.
  * - `wide`: queries across topics.
  * - `bulk`: purges, redrives and discards.
- * - `other`: other calls, such as cancels and reads of a task. This applies only to a key with prefixes.
+ * - `other`: other calls, such as cancels and reads of a task. This limit applies only to a key with prefixes.
  */
 const SLOTS = { wide: 8, bulk: 16, other: 32 } as const;
 export type SlotKind = keyof typeof SLOTS;
@@ -40,7 +40,7 @@ export class Account {
   hasEnded = false;
   /** The number of the key's running handlers, apart from those of forwarded calls. */
   running = 0;
-  /** The number of handlers that still run, although their clients have disconnected, by the `Budget` of their route. */
+  /** For each kind of `Budget`, the number of the key's handlers that still run after their client has disconnected. */
   readonly abandoned = new Map<string | undefined, number>();
   /** The number of the key's running queries, as counted by `KeyScheduler.meter`. */
   queries = 0;
@@ -64,7 +64,7 @@ export class Account {
   readonly #own = noAmounts();
   readonly #all: Amounts;
 
-  /** @param all the total usage of all accounts, which they share and update */
+  /** @param all the total usage of all accounts. Every account updates this same object */
   constructor(key: ApiKey | null, share: number, all: Amounts) {
     this.key = key;
     this.share = share;

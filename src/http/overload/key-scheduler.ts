@@ -38,9 +38,9 @@ const ACTIVE_MS = 10_000;
 /** The length of a time slice while only one key is active. Longer slices put more calls into each commit. */
 const ALONE_SLICE_MS = 20;
 /**
- * A token bucket of run time for each key. It fills at `share` of the elapsed time, up to `maxMs`, and lengthens the
- * key's slice up to `KEY_TIME.freeMs`. Without it, a key would get 1 % of the time while another tenant's background
- * work makes each round take 20 ms.
+ * A key saves up unused run time, like a token bucket. The savings grow by `share` of the elapsed time, up to `maxMs`.
+ * The key spends them on longer time slices, of at most `KEY_TIME.freeMs`. Without savings, a key would get only 1 % of
+ * the time when another tenant's background work stretches each round to 20 ms.
  */
 const SAVINGS = { share: 1 / 8, maxMs: 20 };
 /** How many requests may skip the scheduler in each turn of the event loop. See `admitsProbe`. */
@@ -75,7 +75,7 @@ interface KeyState extends Readonly<Record<Urgency, CallQueue>> {
   lastCallAt: number;
   /** The number of scheduler rounds that the key must still skip, so that another tenant's call can finish. */
   skips: number;
-  /** The time that the key has saved, and when that was computed, by `threadTime`. */
+  /** The key's unused run time (see `SAVINGS`). `at` is the `threadTime()` at which `ms` was computed. */
   saved: { readonly ms: number; readonly at: number };
   /**
    * When the key's penalty ends. `#charge` postpones this time when the key blocks the event loop. The key is paused
@@ -93,7 +93,7 @@ export class KeyScheduler {
   readonly #requiresKeys: boolean;
   readonly #endOfLongTurn = eventLoopYielder(ALONE_SLICE_MS);
   #probesInTurn = 0;
-  /** The key that `#chargeUntilWait` is timing now. `meter` does not charge it meanwhile, which would count twice. */
+  /** The key that `#chargeUntilWait` is timing now. `meter` skips this key, so that no work is charged twice. */
   #inSlice: Account | null = null;
   #isRunning = false;
   #tick: NodeJS.Timeout | undefined;
@@ -116,8 +116,8 @@ export class KeyScheduler {
   }
 
   /**
-   * Whether a health check or a similar request may skip the scheduler. The first few in a turn of the event loop
-   * may. A flood must queue, because anyone can send one.
+   * Whether a health check or a similar request may skip the scheduler. Only the first `PROBES_PER_TURN` such requests
+   * in each turn of the event loop may skip it. Health checks need no key, so anyone could flood the server with them.
    */
   admitsProbe(): boolean {
     if (this.#probesInTurn === 0) setImmediate(() => (this.#probesInTurn = 0));
@@ -181,8 +181,8 @@ export class KeyScheduler {
   }
 
   /**
-   * Throws `busy` if the key is paused and runs several queries. A single query may go on. Otherwise a query that is
-   * costly enough to pause its own key could never finish.
+   * Throws `busy` if the key is paused and runs several queries. A key's only query is never stopped. Otherwise a
+   * costly query could cause the pause itself, and would fail on every attempt.
    */
   #checkQuery(account: Account): void {
     if (account.queries > 1) this.refuseIfPaused(account);
@@ -338,9 +338,9 @@ export class KeyScheduler {
     const costMs = await this.#chargeUntilWait(account, () => call.begin(isRefused ? pausedError(pauseMs) : null));
     if (isPaused) {
       const restMs = (costMs + call.bytes / KEY_TIME.bytesPerMs) * KEY_TIME.restFactor;
-      // Throttles the paused key: the next call in this queue waits `restMs`. That wait counts from the end of the
-      // previous wait, or from `TICK_MS` before this call if that is later. The scheduler may wake only once per tick,
-      // so a wait of 1 ms that counted from now would allow only one call per tick.
+      // Throttles the paused key: the next call in this queue waits `restMs`. The wait starts at the end of the
+      // previous wait, but at most `TICK_MS` before this call. This backdating lets the queue catch up, because the
+      // scheduler may wake only once per tick. Without it, even a wait of 1 ms would allow only one call per tick.
       queue.restsUntil = Math.max(queue.restsUntil, begunAt - TICK_MS) + Math.min(restMs, KEY_TIME.longestRestMs);
     }
     return true;

@@ -5,7 +5,7 @@ import type { FastifyReply } from 'fastify';
 import { UNWANTED } from '../../core/errors.ts';
 import type { Account } from './key-accounts.ts';
 
-/** For this long after a stall, the server may still work on calls that arrived during it. */
+/** For this long after the process has stalled, the server may still be handling calls that arrived in the stall. */
 const BACKLOG_MS = 10_000;
 
 /**
@@ -48,8 +48,9 @@ export class LongPolls {
   }
 
   /**
-   * After a stall, lets the event loop read the sockets. Await it before an answer with leased tasks. A client may have
-   * given up its call during the stall, and until Node has seen that close, the answer would count as sent.
+   * If the process has stalled recently, yields to the event loop, so that Node notices closed sockets. Await this
+   * before sending leased tasks. A client may have disconnected during the stall. If Node has not noticed that yet, the
+   * answer counts as sent, and the server does not release its tasks.
    */
   async noticeDisconnects(): Promise<void> {
     if (this.#msSinceStall() < BACKLOG_MS) await setImmediate();

@@ -13,9 +13,9 @@ import type { LongPolls } from './long-poll-registry.ts';
  * the key scheduler cannot limit that work.
  */
 const MAX_UNANSWERED = 16;
-/** Once the server holds `total` pipelined requests, the limit for each connection drops to `unanswered`. */
+/** Once the server holds `total` pipelined requests, each connection may have only `unanswered` open requests. */
 const CROWDED = { total: 1_024, unanswered: 2 };
-/** A request counts once for each of this many bytes of its URL, because the router decodes it at once. */
+/** A request counts as one request for each `URL_BYTES` of its URL, because long URLs take longer to decode. */
 const URL_BYTES = 1_024;
 /** This result of Node's `parser.onIncoming` makes the parser ignore the rest of its buffer. */
 const STOP_PARSING = 2;

@@ -44,7 +44,8 @@ let removeHooks = (): void => {};
 
 /**
  * Starts timing the work of a call between two waits for I/O.
- * @returns a function that ends the timing. Without its argument `elapsedMs`, all elapsed time counts for the call
+ * @returns a function that ends the timing. Its argument `elapsedMs` is how long the call's own code ran (default: the
+ * whole time since the start)
  */
 export function startBurst(): (elapsedMs?: number) => Burst {
   const [queuedBefore, begunAt, cpuBefore] = [runQueueMs(), performance.now(), process.cpuUsage()];

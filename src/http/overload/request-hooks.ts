@@ -78,8 +78,8 @@ export function admitRequests(app: App, context: RouteContext, maxBodyBytes: num
     const proceed = (): void => {
       try {
         if (denial !== null) throw denial;
-        // Reserves no memory for an unknown path. No key was checked, so any caller could fill the budget by announcing
-        // large bodies.
+        // Refuses an unknown path before `admit` reserves memory for its body. Unknown paths need no API key, so anyone
+        // could otherwise fill the memory budget by announcing large bodies.
         if (request.is404) throw new QueueError('not-found');
         admit(raw, admission, budgets, budget);
       } catch (error) {
@@ -111,8 +111,9 @@ export function admitRequests(app: App, context: RouteContext, maxBodyBytes: num
     const bytes = isWhole ? Buffer.byteLength(payload) : 0;
     answers.begins(reply.raw, isWhole ? bytes : Number(reply.getHeader('content-length') ?? 0));
     waits.whenOver(reply.raw, () => answers.ended(reply.raw));
-    // No closure in this hook may use `payload`. V8's closures share their variables, so the closure above would keep a
-    // refused answer in memory (Q10).
+    // Uses a helper function, so that no closure in this hook captures `payload`. In V8, the closures of one function
+    // share all captured variables. The `whenOver` callback above would then keep even a refused answer in memory
+    // (Q10).
     if (payload instanceof Readable) destroyWhenOver(waits, reply, payload);
     // `admission` is undefined if the request failed before the `onRequest` hook above.
     const isLarge = admission?.isOutOfProportion(bytes);
@@ -134,16 +135,16 @@ export function admitRequests(app: App, context: RouteContext, maxBodyBytes: num
 }
 
 /**
- * Destroys a streamed answer when its response is over, to close its file. Node does not do so if the connection closes
- * while the response waits behind an earlier pipelined one.
+ * Destroys the stream of an answer when the response is over, which closes the stream's file. Node usually does that
+ * itself. But it leaks the stream if the connection closes while the response waits behind an earlier pipelined one.
  */
 function destroyWhenOver(waits: RouteContext['waits'], reply: FastifyReply, stream: Readable): void {
   waits.whenOver(reply.raw, () => stream.destroy());
 }
 
 /**
- * The budgets that a request uses. Forwarded enqueues and long polls use the memory for input. They can be large and
- * last long, and must not take the memory that forwarded settlements need.
+ * Returns the kind of budget that a request uses. A peer's enqueues and long polls get `forward`, which uses the memory
+ * pool `input`. They can be large or last long, so they must not fill the pool `rest`, which settlements need.
  */
 function budgetOf(request: FastifyRequest): Budget | undefined {
   const method = peerMethodOf(request);

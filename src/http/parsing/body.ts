@@ -109,8 +109,8 @@ function readBytes({ raw, admission }: FastifyRequest, done: (error: Error | nul
   };
   if (decompressor !== null) raw.pipe(inTurns(decompressor, admission));
   collect({ raw, admission }, decompressor ?? raw, admit, done);
-  // Ends the wait for the decompressor on a disconnect. A body that has arrived whole raises no error then, and would
-  // stay queued outside all budgets (Q10).
+  // Destroys the decompressor when the request is over. If the whole body has already arrived, a disconnect raises no
+  // stream error. Without this, the body would stay queued for decompression, in memory that no budget counts (Q10).
   if (decompressor !== null) admission.whenOver(() => decompressor.destroy(new Error('the request is over')));
 }
 
@@ -158,8 +158,8 @@ function collect(
     finished = true;
     source.off('data', onData);
     raw.off('data', onCompressed);
-    // Frees the chunks now. The remaining listeners would keep them in memory until the connection closes, when no
-    // budget counts them any more (Q10).
+    // Frees the chunks now, because the listeners that stay attached still reference them. Otherwise the chunks would
+    // stay in memory until the connection closes, long after the request has released its budget (Q10).
     chunks.length = 0;
     if (error) {
       if (source !== raw) {

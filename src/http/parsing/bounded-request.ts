@@ -11,7 +11,10 @@ import { lastAnswer } from '../errors/lingering-close.ts';
 
 /** A body may arrive in 4,096 pieces, plus one per 512 bytes. Usual TCP segments are larger than 512 bytes. */
 const PIECES = { free: 4_096, bytes: 512 };
-/** The framing of chunks may take 128 KiB, plus an eighth of the body. One read can add 64 KiB of the next request. */
+/**
+ * The framing of HTTP chunks (size lines and line breaks) may take `freeBytes`, plus `share` of the body's size.
+ * `freeBytes` is generous, because the measured framing can include up to 64 KiB of the next request.
+ */
 const FRAMING = { freeBytes: 128 * 1024, share: 1 / 8 };
 /** `push` passes on a body's first 64 pieces unchanged. After that, it joins up to 64 small pieces into one Buffer. */
 const JOINED_PIECES = 64;

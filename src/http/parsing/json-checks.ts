@@ -80,9 +80,11 @@ export function structureFault(
 }
 
 /**
- * Finds a number in valid JSON text that JSON.parse changes. It reads 1e999 as Infinity (`infinite`), and
- * 9007199254740993 as 9007199254740992 (`rounded`). Rounding is acceptable for a number with a decimal point or an
- * exponent. Yields after each `STEP_BYTES`.
+ * Scans valid JSON text for a number that JSON.parse would change, and returns the fault, or null:
+ * - `infinite`: 1e999 would become Infinity.
+ * - `rounded`: 9007199254740993 would become 9007199254740992. A number with a decimal point or an exponent may round.
+ *
+ * Yields after each `STEP_BYTES`.
  */
 export function* numberFault(bytes: Buffer): Generator<void, NumberFault | null> {
   for (let from = 0; ; yield) {

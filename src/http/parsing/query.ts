@@ -1,5 +1,8 @@
 const BAD = Symbol('bad query');
-/** The maximum number of parsed parameters. No route accepts this many, so validation refuses a truncated query. */
+/**
+ * The parser ignores query parameters beyond this number. Validation still refuses such a query, because no route
+ * accepts this many parameters.
+ */
 const MAX_PARAMETERS = 32;
 
 /**
@@ -32,7 +35,8 @@ const [PLUS, SPACE] = [0x2b, 0x20];
 
 function decode(text: string): string {
   if (!text.includes('+')) return decodeURIComponent(text);
-  // Replaces bytes, because `replaceAll` takes a millisecond for a long run of `+`, before any key is checked (Q10).
+  // Replaces each `+` with a space. Loops over the bytes, because `replaceAll` takes a millisecond for a long run of
+  // `+`. This code runs before the API key is checked, so anyone could cause that cost (Q10).
   const bytes = Buffer.from(text);
   for (let at = 0; at < bytes.length; at++) if (bytes[at] === PLUS) bytes[at] = SPACE;
   return decodeURIComponent(bytes.toString());

@@ -24,7 +24,10 @@ const withoutBase = (url: string, base: string): string =>
     ? url.slice(base.length).replace(/^(?!\/)/, '/')
     : url;
 
-/** Replaces a URL whose path has too many escapes. Thousands of them take the router a millisecond and 200 KB. */
+/**
+ * Returns `TOO_LONG_PATH`, which the router refuses, if the URL's path has too many percent escapes. Decoding thousands
+ * of escapes would cost the router a millisecond and 200 KB.
+ */
 function boundEscapes(url: string): string {
   if (url.length <= MAX_PATH_ESCAPES) return url;
   return countOf(url.split('?', 1)[0]!, '%') > MAX_PATH_ESCAPES ? TOO_LONG_PATH : url;

@@ -37,7 +37,7 @@ const readFiles = (): ReadonlyMap<string, Buffer> =>
 /** Serves the dashboard. Its links are relative, so it works under any path of a proxy. */
 export function dashboardRoutes(app: App, basePath: string): void {
   const hidden = { schema: { hide: true }, config: { access: 'open' } } as const;
-  // Without a configured base path, a relative redirect keeps any path that a proxy has added.
+  // Without a base path, redirects to a relative URL, so that the browser keeps a proxy's path prefix.
   const to = basePath === '' ? 'ui/' : `${basePath}/ui/`;
   for (const path of ['/', '/ui']) app.get(path, hidden, async (_request, reply) => reply.redirect(to, 302));
   app.get('/ui/:file', hidden, async (request, reply) => {

@@ -104,8 +104,8 @@ function keyHandlers(
   keys: Keyring | null,
 ): HandlersOf<'me' | 'createKey' | 'listKeys' | 'revokeKey'> {
   /**
-   * Returns the keyring, or throws `forbidden` if the server requires no keys. On such a server, anyone could otherwise
-   * create a key, and keep access after the operator turns keys on.
+   * Returns the keyring, or throws `forbidden` if the server requires no keys. Without this check, anyone could create
+   * a key on an open server, and keep access after the operator turns keys on.
    */
   const keyring = (): Keyring => {
     if (keys !== null) return keys;

@@ -3,14 +3,14 @@
 import { KNOBS } from '../../core/knobs.ts';
 import { heapSize } from '../../heap-size.ts';
 
-/** The share of the heap that unwritten rows may take. On a small heap, it is below `KNOBS.unwrittenBytes`. */
+/** An eighth of the heap. It caps the unwritten rows if the heap is too small for `KNOBS.unwrittenBytes`. */
 const HEAP_SHARE_BYTES = Math.floor(heapSize() / 8);
 
 /** The store refuses new tasks while the row buffer holds more unwritten bytes than this. */
 export const maxUnwrittenBytes = (): number => Math.min(KNOBS.unwrittenBytes, HEAP_SHARE_BYTES);
 
 /**
- * The engine throttles writes while the row buffer holds more than this, so that it stays below `maxUnwrittenBytes`.
+ * The engine throttles writes above this many unwritten bytes, to keep the row buffer below `maxUnwrittenBytes`.
  */
 export const maxBacklogBytes = (): number => maxUnwrittenBytes() / 3;
 
@@ -20,7 +20,7 @@ export const maxBacklogBytes = (): number => maxUnwrittenBytes() / 3;
  */
 export const maxRetainedBytes = (): number => 1.5 * maxUnwrittenBytes();
 
-/** The most memory of written rows that running reads may keep in the buffer (`read-pins.ts`). */
+/** The limit for rows that the tables already have, but that stay buffered for a running read (`read-pins.ts`). */
 export const maxPinnedBytes = (): number => Math.min(KNOBS.bufferPinBytes, HEAP_SHARE_BYTES / 4);
 
 /** How many bytes of records a failover reads at a time. A whole journal can take hundreds of megabytes. */

@@ -2,8 +2,8 @@
  * A chunk deletion removes large content that no row refers to any more. Without it, a task would keep all earlier
  * values of its payload and progress.
  *
- * The write-behind skips a row state that is replaced before it is written. The chunks of such a state are already in
- * the tables, though, so their deletion must not be skipped.
+ * These deletions are tracked apart from the rows. Example: a payload changes from A to B to C within a second. The
+ * write-behind writes only C. But the chunks of B went straight to the tables, so they still need a deletion.
  */
 import { KNOBS } from '../../core/knobs.ts';
 import type { Task } from '../tables.ts';
@@ -19,8 +19,8 @@ export function chunkDeletions(entry: Entry, after: Row | null, time: number): r
   const { table, key, durable, chunks } = entry;
   if (!hasParts(table) || (durable === null && chunks.length === 0)) return [];
   const [old, task] = [durable as Task | null, after as Task | null];
-  // Assumes that a value has chunks if it reaches the lowest threshold for chunking. A row that was read from the
-  // tables does not show whether it has any.
+  // A row that was read from the tables does not show whether its values are stored in chunks. So any value of at least
+  // `leastBytes`, the lowest threshold for chunking, is assumed to have chunks.
   const leastBytes = Math.min(KNOBS.largeBytes, KNOBS.largeInLargeRecordBytes, KNOBS.writeAheadBytes);
   const replaced = CONTENTS.filter(
     (column) => (old?.[column]?.length ?? 0) >= leastBytes && old![column] !== task?.[column],

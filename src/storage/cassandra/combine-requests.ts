@@ -1,9 +1,9 @@
 import { nextTurn, type Runtime } from '../../core/runtime.ts';
 
 /**
- * Combines the calls of one turn of the event loop into one request, because a Cassandra node spends more on each
- * request than on the rows in it.
- * @param maxWeight the limit for one request. A call weighs 1, unless it passes a weight
+ * Returns a function that collects items. It passes the items of one event-loop turn to a single call of `work`. That
+ * saves time, because a request costs a Cassandra node more than the rows in it do.
+ * @param maxWeight the limit for the total weight of the items in one call of `work`. An item weighs 1 by default
  */
 export function batched<T, R>(
   runtime: Pick<Runtime, 'soon'>,

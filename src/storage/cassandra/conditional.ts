@@ -15,10 +15,10 @@ const RETRY = { backoffMs: 50, maxBackoffMs: 500 };
 
 /**
  * Sends a conditional write, and repeats it until its outcome is certain. That can take as long as an outage.
- * @param wasApplied reads whether an earlier attempt was applied, after the database has refused a retry. Omit it if a
- *   late write does no harm. The call then gives up after `giveUpMs`, even if the outcome is unknown
- * @param holds reads whether the condition still holds, before each retry of a write with an unknown outcome. On a slow
- *   link, a large write can time out although it arrives. Blind retries would then block the link for ever
+ * @param wasApplied reads whether an attempt that timed out was applied. It runs if the condition no longer holds. Omit
+ *   it if a late write does no harm. An unknown outcome then ends the retries after `KNOBS.giveUpMs`
+ * @param holds reads whether the condition still holds. It runs before each retry after a time-out, so that an applied
+ *   write is not sent again. On a slow link, a large write could otherwise time out and be resent for ever
  * @returns whether the database applied the write
  * @throws StoreUnavailableError if it has given up, or if the connection was closed meanwhile
  * @throws OutcomeUnknownError if the connection was closed after an attempt that got no answer

@@ -5,16 +5,17 @@
  * A server reads the nodes' clocks every few seconds and takes the median. If three nodes answer, one wrong clock has
  * no effect. Between measurements, the time advances with this machine's monotonic clock. It never goes back.
  *
- * A node reads its clock at some moment between request and response. So a reading bounds the offset from both sides,
- * as in Cristian's algorithm. The server changes its offset only as far as those bounds require. So a slow answer,
- * whose bounds are wide, changes nothing.
+ * The server keeps an *offset*: the database's time minus its own monotonic time. A node reads its clock at some moment
+ * between request and response. So each reading gives a range for the offset (Cristian's algorithm). The server changes
+ * the offset only if it lies outside that range. A slow answer gives a wide range, and so changes nothing.
  *
  *     unsure ──the first measurement, or 3 that agree within 2 s──▶ sure
  *     sure ──a measurement that is 2 s off, or none for 60 s──▶ unsure
  *
- * The monotonic clock stops while the machine is suspended, so the database clock is behind afterwards. A task stamped
- * then would expire or fall due early. So the store refuses changes while `vouch` returns false. A jump of the wall
- * clock reveals a suspension. In a paused virtual machine both clocks may stop; only the next measurement detects that.
+ * The monotonic clock stops while the machine is suspended, so `now` is behind afterwards. A task stamped with that
+ * time would expire or fall due early. So after a suspension `vouch` returns false, and the store refuses changes. The
+ * server detects a suspension by a jump of the wall clock. A paused virtual machine may stop the wall clock too. Then
+ * only the next measurement shows that `now` is behind.
  */
 import { KNOBS } from '../../core/knobs.ts';
 import { JUMP_MS, type Runtime } from '../../core/runtime.ts';
@@ -65,8 +66,8 @@ export class DatabaseClock {
   }
 
   /**
-   * Milliseconds since 1970. After a backward correction, the clock runs at half speed until it is right again.
-   * Stopping it would delay all due times.
+   * The database's time, in milliseconds since 1970. It never goes back. If a measurement shows that this clock is
+   * ahead, it runs at half speed until it is right again. If it stood still instead, no task would fall due meanwhile.
    */
   now(): number {
     const at = this.#runtime.monotonic();
@@ -97,7 +98,8 @@ export class DatabaseClock {
     const isBehind = this.#outliers.some((offset) => offset > this.#offset!);
     if (isBehind) this.#recovery ??= 'ending';
     const recovery = this.#recovery;
-    // Returns false even in the call that ends the recovery, because the caller may have read `now` while it was wrong.
+    // The call that ends the recovery still returns false, because its caller may have read `now` while the clock was
+    // behind.
     if (recovery === 'ending' && !isBehind) this.#recovery = null;
     if (recovery === 'needed') void this.#recover();
     return recovery === null;
@@ -126,8 +128,9 @@ export class DatabaseClock {
   async measure(): Promise<void> {
     const readings = await this.#read();
     if (readings.length === 0) throw new StoreUnavailableError('no node of the database is up');
-    // A node's true offset is at least `theirs - answeredAt`, and at most `theirs - sentAt`. Clamps the known offset to
-    // that range. The first measurement takes the minimum, because `now` may later jump forward, but not back.
+    // A node's true offset lies between `theirs - answeredAt` and `theirs - sentAt`. Clamps `known` to that range for
+    // each node. The first measurement takes the lower bound, because `now` can correct a low offset by jumping
+    // forward, but can never jump back.
     const known = this.#offset ?? Number.NEGATIVE_INFINITY;
     const offsets = readings
       .map(({ theirs, sentAt, answeredAt }) => Math.max(theirs - answeredAt, Math.min(known, theirs - sentAt)))

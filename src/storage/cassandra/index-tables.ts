@@ -6,9 +6,10 @@
  * are therefore never deleted one by one. A partition holds one hour of a shard, and is dropped when the shard's
  * `timersFrom` has passed it.
  *
- * The table `active` does have single deletions. A read must skip their tombstones until a compaction removes them, and
- * its limit counts only live rows. So a fraction of the deletions write a *marker* instead: a live row that expires.
- * Markers count towards the limit, which bounds the tombstones that one read skips.
+ * Rows of the table `active` are deleted one by one. A read must skip their tombstones until a compaction removes them.
+ * The read's limit does not bound that work, because it counts only live rows. So a fraction of the deletions write a
+ * *marker* instead of a tombstone: a live row that expires. Markers count towards the limit, so a read ends before it
+ * has skipped too many tombstones.
  */
 
 import { ORDERED_TIER } from '../../core/bounds.ts';
@@ -102,13 +103,14 @@ export class IndexTables {
       this.#breaker.readRange({ ...query, columns: ['topic', 'listedAt'] }),
     );
     const { entries, next } = activePage(rows as unknown as readonly ActiveEntry[], limit);
-    // Keeps the last topic of a full page, even if its last row is a deletion marker. The page limit may have cut off a
-    // live row for another tier of that topic. The next page starts after the topic, so it would miss that row.
+    // Drops the deletion markers, except one that ends a full page: `cut` reports that marker's topic as active. The
+    // topic may have a live row in another tier, just beyond the page's limit. The next page starts after the topic, so
+    // no page would report it otherwise.
     const cut = next !== null && entries.at(-1)!.listedAt === MARKER ? [{ ...entries.at(-1)!, listedAt: 0 }] : [];
     return { entries: [...entries.filter(({ listedAt }) => listedAt !== MARKER), ...cut], next };
   }
 
-  /** Reads timers of one partition. The last page of a partition leads to the next partition. */
+  /** Reads a page of timers from one partition. At the partition's end, `next` is the start of the next period. */
   async timers(shard: number, { timerAt, topic }: TimerEntry, limit: number): Promise<TimerPage> {
     const period = periodOf(timerAt);
     const query = { table: TIMER, key: { shard, period }, from: [timerAt, topic], isInclusive: true, limit };
@@ -153,12 +155,12 @@ function mutationOf(kind: IndexWrite['kind'], cells: Cells, time: number): Mutat
   const { shard, topic, timerAt, period } = cells as Required<Record<'shard' | 'timerAt' | 'period', number>> & Cells;
   switch (kind) {
     case 'listed':
-      // `ttlS: 0` (no expiry) makes `cql/statements.ts` use UPDATE. INSERT would keep the row's key alive for ever. If
-      // a deletion marker later replaced the entry and expired, an empty row would remain.
+      // `ttlS: 0` (no expiry) makes `cql/statements.ts` use UPDATE instead of INSERT. An inserted row exists even when
+      // all its cells are gone. It would remain as an empty row after a deletion marker had overwritten it and expired.
       return { kind: 'put', table: ACTIVE, cells, time, ttlS: 0 };
     case 'unlisted':
-      // A hash selects about one in `KNOBS.deletionsPerMarker` deletions to write a marker. It includes `time`, because
-      // a hash of the topic alone would always select the same few topics.
+      // About one in `KNOBS.deletionsPerMarker` deletions writes a marker instead of a tombstone. A hash selects which.
+      // The hash includes `time`, because otherwise the same few topics would always get the markers.
       if (bucketOf(`${time}${topic}`, KNOBS.deletionsPerMarker) > 0)
         return { kind: 'delete', table: ACTIVE, key: cells, time };
       return { kind: 'put', table: ACTIVE, cells: { ...cells, listedAt: MARKER }, time, ttlS: GRACE_S };

@@ -34,15 +34,16 @@ const TRUSTED_MS = 3_600_000;
  */
 const UNUSED_TTL_S = 86_400;
 /**
- * How long `readAvailableRevisions` waits for a slow journal. It can wait twice: for the combined query, then for the
- * separate queries. Both waits must end before the failure detector considers this server's heartbeat overdue.
+ * How long `readAvailableRevisions` waits for a slow journal. Keep it short, because that function can wait twice:
+ * first for the query of all journals, then for one query per journal. Both waits together must end before the failure
+ * detector considers this server's heartbeat overdue.
  */
 const STRAGGLER_MS = 1_500;
 const FENCED = 'another server has taken the shards of this one';
 
 /**
- * Updates the header of a journal. Conditions refer only to the header, because Cassandra reads each row in a condition
- * in full.
+ * Builds a conditional update of a journal's header. A journal write never puts a condition on a record, because
+ * Cassandra would read that whole record to check the condition.
  */
 const updateHeader = (server: string, cells: Cells, expect: Cells) => ({
   kind: 'put' as const,
@@ -79,7 +80,8 @@ export class Journal {
     const journal = new Journal(connection, now);
     journal.#revision = journal.nextTime();
     const header = updateHeader(journal.name, { revision: journal.#revision, open: true }, { revision: null });
-    // Ignores a refusal: the name is random, so an existing header can only come from an earlier try of this write.
+    // Ignores the result of `writeIf`. The write is refused only if the header exists already. The journal's name is
+    // random, so only an earlier attempt of this same write can have created that header.
     await writeIf(connection, [{ ...header, ttlS: UNUSED_TTL_S }]);
     return journal;
   }
@@ -129,12 +131,13 @@ export class Journal {
   }
 
   /**
-   * Runs a write to the tables, unless the journal is found closed. A fenced server's late write normally loses to the
-   * next owner's tombstones. Once Cassandra has purged them, that write would restore deleted rows.
+   * Runs `write`, a write to the tables, unless the journal is found closed. Without this check, a server that was
+   * fenced days ago could restore deleted rows, once Cassandra has purged their tombstones.
    *
-   * Reads the journal's header first in two cases:
+   * It usually assumes that the journal is still open. It reads the header to make sure in two cases:
    * - The journal was last seen open over `TRUSTED_MS` ago.
-   * - A write has failed since then. The virtual machine may have been paused, without its clocks showing it.
+   * - A write has failed since then. The cause may be a long pause of the virtual machine, which its clocks do not
+   *   show.
    * @throws FencedError if the journal is closed. The errors of `write`
    */
   async whileOpen(write: () => Promise<void>): Promise<void> {
@@ -231,7 +234,8 @@ export async function readAvailableRevisions(
   if (!expectsStraggler) await within(connection.runtime, STRAGGLER_MS, together.catch(ignoreNoQuorum), undefined);
   if (found.size === names.length) return found;
   const separate = names.map((name) => read([name]));
-  // Starts the time-out only after the first answer. Otherwise a slow database could make all reads time out.
+  // Waits for a first answer before it starts the `STRAGGLER_MS` time-out. Otherwise, when the whole database is slow,
+  // the result would omit every journal.
   await Promise.any([together, ...separate]).catch(() => together);
   if (found.size < names.length) await within(connection.runtime, STRAGGLER_MS, Promise.allSettled(separate), []);
   return found;
@@ -243,7 +247,9 @@ export async function readLastRevision({ database }: Connection, name: string): 
   return Number(header?.revision ?? 0);
 }
 
-/** Whether any cell of a journal's header is left. Each commit writes the header, so no record outlives it. */
+/**
+ * Whether anything is left of a journal. Reading the header suffices: each commit writes it, so no record outlives it.
+ */
 export async function hasJournal({ database }: Connection, name: string): Promise<boolean> {
   const headers = await database.read({ table: JOURNAL, key: { server: name, slot: HEADER }, columns: ['open'] });
   return headers.length > 0;

@@ -62,7 +62,10 @@ function newValuesOf({ table, before, after }: Change): readonly NewValue[] {
   );
 }
 
-/** Returns a predicate: whether a value was copied from its task's previous row, as when the task moves. */
+/**
+ * Returns a function that tells whether a value is only a copy from the task's previous row, as after a move to another
+ * log.
+ */
 function movedAmong(changes: readonly Change[]): (value: NewValue) => boolean {
   const earlier = changes.flatMap(({ table, before }) => (hasParts(table) && before !== null ? (before as Task) : []));
   const byUid = new Map(earlier.map((task) => [task.uid, task]));
@@ -82,8 +85,8 @@ const cellOf = (table: Table, key: object, column: string): string =>
   `${column}/${rowName(table, key)}/${partitionName(table, key)}`;
 
 /**
- * The large values that remain after all changes of a decision. One call can change the progress of a task a thousand
- * times, and end with a small value (Q10).
+ * Returns the new large values of a decision, except those that a later change in the same decision replaces. One call
+ * can set a task's progress a thousand times, and only the last value needs chunks (Q10).
  */
 function finalValuesOf(changes: readonly Change[]): readonly NewValue[] {
   const values = new Map<string, NewValue>();
@@ -98,7 +101,7 @@ function finalValuesOf(changes: readonly Change[]): readonly NewValue[] {
   return [...values.values()];
 }
 
-/** Whether a write-ahead has stored this value. */
+/** Whether the write `ahead` has finished, and its chunks hold `content`. */
 const holds = (ahead: WrittenAhead | undefined, column: ContentColumn, content: Content | null): boolean =>
   ahead?.chunks != null && isDeepStrictEqual(ahead.task[column], content);
 
@@ -106,8 +109,8 @@ export class LargeContent {
   readonly #writer: TableWriter;
   readonly #runtime: Runtime;
   /**
-   * Throttles `writeAhead` for tasks that move to another row, because a timer or a small call can move any number of
-   * tasks. Other content arrives in requests, which the limits of their API keys already throttle.
+   * Throttles the chunk writes of tasks that move to another row. One timer or small call can move any number of tasks,
+   * with all their content. New content needs no throttle here: it arrives in requests, which are limited per API key.
    */
   readonly #window: TransferWindow;
   /** The latest content from `writeAhead`, by task and column (`cellOf`). `#takeAhead` claims it for a commit. */
@@ -131,8 +134,9 @@ export class LargeContent {
     const checkFailures = (outcomes: readonly PromiseSettledResult<unknown>[]): void => {
       const failure = outcomes.find((outcome) => outcome.status === 'rejected');
       const failed = ahead.filter((_, index) => outcomes[index]!.status === 'rejected');
-      // Fails the call only if the unwritten content does not fit into the journal record either. An oversized record
-      // would wait for the chunk writes, and delay the commits of all topics.
+      // A value whose chunk write has failed goes into the journal record instead. The call fails only if the value
+      // does not fit there. An oversized record would have to wait for chunk writes, and delay the commits of all
+      // topics.
       if (failure !== undefined && !fitIntoRecord([...inCommit, ...failed])) throw failure.reason;
     };
     return {
@@ -159,8 +163,8 @@ export class LargeContent {
   }
 
   /**
-   * Returns the writes that store the large values of these commits in chunks. It skips a value that a later one of the
-   * commits replaces. A value stays in the journal record unless its write succeeds.
+   * Returns the writes that store the large values of these commits in chunks. If several commits change the same
+   * value, only the last value gets a write. If a write fails, its value goes into the journal record instead.
    * @param bytes the size from which a value is large
    */
   writesOf(commits: readonly PendingCommit[], bytes: number, time: number): readonly ChunkWrite[] {
@@ -197,8 +201,8 @@ export class LargeContent {
   }
 
   /**
-   * Deletes the chunks of commits that the journal has refused. Their task ids become free again, so each retry would
-   * add chunks under the same key.
+   * Deletes the chunks of commits that the journal has refused. A retry of such a commit gets the same task ids again.
+   * Without this deletion, each retry would leave more unused chunks under the same key.
    */
   rollBack(commits: readonly PendingCommit[]): void {
     for (const [entry] of commits.flatMap(({ changes }) => changes)) {
@@ -209,8 +213,8 @@ export class LargeContent {
   }
 
   /**
-   * Forgets the chunks that were written ahead for moving shards. Call it before the move. The next owner may delete
-   * those chunks. If the shard then came back, a commit here could refer to missing chunks.
+   * Forgets the chunks that were written ahead for shards that are about to get another owner. That owner may delete
+   * the chunks. If the shard later returned to this server, a commit could otherwise refer to the deleted chunks.
    */
   invalidateAhead(isMoving: (table: Table, key: object) => boolean): void {
     for (const [cell, { table, task }] of this.#ahead) if (isMoving(table, task)) this.#ahead.delete(cell);
@@ -246,7 +250,8 @@ export class LargeContent {
 
   /**
    * Deletes chunks that no row refers to, bypassing the journal. It ignores a failure, which only wastes space.
-   * @param written the write of the chunks. They are deleted also if it fails, because Cassandra may have stored some
+   * @param written the write of the chunks. The deletion waits for it, and runs even if it fails, because Cassandra may
+   *   have stored some chunks
    */
   #deleteUnused(table: Table, key: object, { name, time }: Chunks, written?: Promise<unknown>): void {
     Promise.allSettled([written])

@@ -17,7 +17,8 @@ export interface Format {
 }
 
 /**
- * Stores the format in a new keyspace, unless another server was first. Then checks it against the stored one.
+ * Checks that `format` matches the keyspace's stored format. A new keyspace has none, so the first server stores its
+ * own.
  * @returns the number of shards
  * @throws StoreDamagedError if the schema is too new, or the number of shards is missing or contradicts stored rows
  * @throws QueueError `invalid-input` if the keyspace has another consistency, or another number of shards
@@ -52,8 +53,9 @@ export async function agreeOnFormat(connection: Connection, format: Format): Pro
  * Refuses a keyspace that was restored from a snapshot with a different number of shards. Most topics would be indexed
  * under the wrong shard, so servers would not find them.
  *
- * Each keyspace stores its shard count as a row key in the table `shard`. Restoring 16 shards into a keyspace with 32
- * therefore leaves two rows, 16 and 32. The table `meta` would show only the newer value, 32.
+ * To detect that, each keyspace stores its shard count as the key of a row in the table `shard`. Restoring a snapshot
+ * with 16 shards into a keyspace with 32 then leaves two rows, 16 and 32. The table `meta` cannot reveal the conflict,
+ * because there the newer value overwrites the older one.
  */
 async function checkOneCount(connection: Connection, shards: number): Promise<void> {
   const { database } = connection;
@@ -79,7 +81,8 @@ async function readOrCreate(connection: Connection, own: Readonly<Record<string,
   };
   const stored = await read();
   if (stored.shards !== undefined) return stored;
-  // Stores the format only if the table `shard` is empty. In a used keyspace, a guessed shard count could hide tasks.
+  // Stores the format only in an unused keyspace, whose table `shard` is empty. A used keyspace may have another number
+  // of shards than `own.shards`. With the wrong number, servers would not find its tasks.
   const isUsed = (await database.scan({ table: SHARD, after: null, limit: 1 })).length > 0;
   for (const [name, value] of isUsed ? [] : Object.entries(own)) {
     await writeIf(connection, [{ kind: 'put', table: META, cells: { name, value }, expect: { value: null } }]);

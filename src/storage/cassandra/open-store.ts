@@ -41,8 +41,8 @@ export async function takeKeyspace(keyspace: Keyspace): Promise<CassandraStore> 
 }
 
 /**
- * Like `takeKeyspace`, but fails if another process uses the keyspace. The store then counts as in use until it is
- * closed.
+ * Like `takeKeyspace`, but fails if another process uses the keyspace. The returned store sends heartbeats until it is
+ * closed, so other processes see that the keyspace is in use.
  * @throws StoreInUseError
  */
 export async function takeIdleKeyspace(keyspace: Keyspace): Promise<CassandraStore> {
@@ -68,7 +68,8 @@ export async function takeIdleKeyspace(keyspace: Keyspace): Promise<CassandraSto
 }
 
 /**
- * Commits heartbeats until the store closes, so that a second audit or copy sees it as in use and does not fence it.
+ * Commits heartbeats until the store closes. A second `ebbmark audit` or `ebbmark copy` then sees that the keyspace is
+ * in use, and does not fence this store.
  */
 function sendHeartbeats(store: CassandraStore, { runtime, close }: Keyspace): void {
   const beat = (): void => {

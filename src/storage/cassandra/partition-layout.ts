@@ -80,7 +80,7 @@ const COMPUTED: Readonly<Record<string, (row: Cells) => number>> = {
   part: () => 0,
 };
 
-/** The computed columns in the key of a table. */
+/** The key columns of a table that exist only on Cassandra, such as `segment`. `COMPUTED` gives their values. */
 export const computedOf = (table: Table): readonly string[] =>
   [...layoutOf(table).partition, ...layoutOf(table).within].filter((column) => !(column in columnsOf(table)));
 
@@ -107,7 +107,10 @@ export const orderOf = (table: Table, key: object): Cells =>
 export const primaryKeyOf = (table: Table, key: object): Cells =>
   Object.assign(placeOf(table, key), orderOf(table, key));
 
-/** The key column that tells a row from the chunks of its large content, if the table has any. */
+/**
+ * Returns the key cell `part: ''`, which selects a row itself and not its chunks. A table without chunks has no such
+ * cell.
+ */
 export const partOf = (table: Table): Cells => (hasParts(table) ? { part: '' } : {});
 
 /** A row's partition key as a string, without the table. Example: `3/mail` for segment 3 of the topic `mail`. */
@@ -157,8 +160,9 @@ export function contentOf(text: string): Content {
 }
 
 /**
- * Converts the cells of a read to the engine's row type (`tables.ts`). Cassandra has no NOT NULL, so any cell can be
- * lost. A lost text becomes an empty one, so that a lost and a garbled text are the same kind of damage.
+ * Converts the cells of a read to the engine's row type (`tables.ts`). Cassandra has no NOT NULL, so even a required
+ * cell can be missing. A missing required text becomes `''`. Callers then treat it like any invalid text, and need no
+ * check for null.
  */
 export function rowOf(table: Table, cells: Cells): Row {
   const row: Record<string, unknown> = {};

@@ -1,10 +1,11 @@
 /**
- * The placeholder merger replaces a run of placeholders (`table-writer.ts`) with one range tombstone. It serves the
- * tables that are read as lists, such as `schedule`. Without it, each listing would scan all rows that were deleted in
- * the last ten days. With it, only the first listing does.
+ * A deleted row leaves a *placeholder* row behind for ten days (`table-writer.ts`). The placeholder merger replaces a
+ * run of consecutive placeholders with one range tombstone. It serves the tables that are read as lists, such as
+ * `schedule`. Without the merger, every listing would scan all placeholders. With it, only the first listing does.
  *
- * The range tombstone must not delete a row that the read has missed. So it gets the timestamp up to which the tables
- * were complete when the read began. Only the owner of shard 0 knows that timestamp.
+ * The listing may miss a new row inside the run, and the range tombstone must not delete that row. So the tombstone is
+ * dated back to a time up to which the tables had all changes when the listing began. Only the owner of shard 0 knows
+ * that time, so only that server merges.
  *
  * The first and the last placeholder of a run stay. So each tombstone still lies next to a live row, and the limit of a
  * read still bounds its tombstones.
@@ -32,8 +33,8 @@ export class PlaceholderMerger {
 
   /**
    * Call this before a read of `table` begins.
-   * @returns a function that takes consecutive placeholders which that read has found, and merges them in the
-   *   background. It does nothing during another merge, because the next listing finds the placeholders again
+   * @returns a function to call with a run of placeholders that the read has found. It merges the run in the
+   *   background. If another merge is running, it skips the run, which the next listing will find again
    */
   beforeRead(table: Paged): (run: PlaceholderRun) => void {
     if (!this.#shardTable.owns(0)) return () => {};

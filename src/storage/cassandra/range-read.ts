@@ -7,8 +7,8 @@ import { isWithin, type Partition } from './row-buffer-entries.ts';
 import type { PlaceholderRun, TableReader } from './table-reader.ts';
 
 /**
- * One paged read of a partition. Use it only inside `RowBuffer.during`, which keeps changed rows buffered until it
- * ends.
+ * One paged read of a partition. Use it only inside `RowBuffer.during`, so that the row buffer keeps the rows that
+ * change while the read runs.
  */
 export class RangeRead {
   /** The last key that the fetched pages cover. Null: before the first page, and after the last one. */
@@ -71,7 +71,10 @@ export class RangeRead {
     return rows.map((row) => this.#reader.checkContent(table, row));
   }
 
-  /** The first `limit` of `rows`, and the last key that they cover. Null: they reach the end of the range. */
+  /**
+   * Returns the first `limit` rows, and in `last` the key after which the next page begins. `last` is null at the end
+   * of the range.
+   */
   page(limit: number): { readonly rows: readonly Row[]; readonly last: Row | null } {
     const rows = this.rows(limit + 1);
     return { rows: rows.slice(0, limit), last: rows.length > limit ? rows[limit - 1]! : this.last };

@@ -2,8 +2,9 @@
  * A circuit breaker for the reads of each partition (https://martinfowler.com/bliki/CircuitBreaker.html).
  *
  * If the replicas of a partition hang, each read takes seconds to fail. Lease calls would spend all their time on such
- * reads, and starve the healthy topics (Q8). So after one time-out, reads of that partition fail at once. A probe
- * repeats the latest of them in the background, and closes the breaker when it no longer times out.
+ * reads, and starve the healthy topics (Q8). So one time-out *opens* the partition's breaker: further reads of it fail
+ * at once. A probe repeats the latest refused read in the background. When the probe no longer times out, the breaker
+ * closes.
  */
 
 import { KNOBS } from '../../core/knobs.ts';
@@ -14,7 +15,7 @@ import type { Cells, Connection, RangeQuery, RowsQuery, WideTable } from './wide
 /** A breaker also closes if no read has asked for its partition for this long. */
 const UNUSED_MS = 60_000;
 const PROBE_PAUSE_MS = 100;
-/** A table counts as unreadable if this many partitions fail. Fewer could all lie on the same dead nodes. */
+/** How many partitions `#checkTable` probes. With fewer, a few dead nodes could make a whole table look unreadable. */
 const PROBED_PARTITIONS = 8;
 
 type Read = () => Promise<readonly Cells[]>;
@@ -22,8 +23,9 @@ type Read = () => Promise<readonly Cells[]>;
 interface OpenBreaker {
   readonly error: PartitionTimeoutError;
   /**
-   * The read that tests whether the partition answers again. It is always the latest refused read. Repeating the first
-   * read could keep the breaker open for ever, if that query is just too heavy.
+   * The read that tests whether the partition answers again. Each refused read of only this partition replaces it. The
+   * read that opened the breaker may just be too heavy, so repeating only that one could keep the breaker open for
+   * ever.
    */
   probe: Read;
   /** When a read last asked for the partition, by the monotonic clock. */
@@ -49,7 +51,8 @@ export class ReadBreaker {
   }
 
   /**
-   * Tests whether any whole table is unreadable. It tests only those in which a read has failed since their last test.
+   * Throws if all partitions of some table seem unreadable. It probes only the tables in `#suspects`, where a read has
+   * failed.
    * @param ignored tables that are not tested
    * @throws the error of a read from an unreadable table
    */
@@ -103,7 +106,10 @@ export class ReadBreaker {
   }
 }
 
-/** The key of a partition without rows. No topic's name begins with a star, and no number in a key is so low. */
+/**
+ * Returns the key of a partition that is always empty. No real key holds a text such as `*0`, or a negative number such
+ * as -2.
+ */
 const unusedPartitionOf = ({ partition, columns }: WideTable, index: number): Cells =>
   Object.fromEntries(
     columns.slice(0, partition.length).map(([name, type]) => [name, type === 'text' ? `*${index}` : -2 - index]),

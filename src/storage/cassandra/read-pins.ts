@@ -1,10 +1,10 @@
 /**
  * A *pin* keeps rows in the row buffer while a read runs. The read may fetch a row just before the write-behind
  * replaces it, and then needs the newer row from the buffer. A pin covers only the *scopes* that the read asks for:
- * topics, prefixes, or a whole table. Otherwise one slow read would fill the buffer with the tasks of all tenants (Q10).
+ * topics, prefixes, or a whole table. Otherwise one slow read would fill the buffer with all tenants' tasks (Q10).
  *
- * A read can wait for long, so the rows that pins keep have a limit. Above it, the pins of one scope *break*:
- * its rows are evicted, and its reads start again.
+ * A read can take long, so the memory of pinned rows has a limit. Above the limit, the pins of one scope *break*: the
+ * buffer evicts the scope's pinned rows, and the affected reads start again.
  */
 import type { Table } from '../tables.ts';
 import { layoutOf, valueIn } from './partition-layout.ts';
@@ -31,7 +31,10 @@ interface Kept {
   /** The estimated memory of each row, and of all together. */
   readonly sizes: Map<Entry, number>;
   bytes: number;
-  /** The lowest `missedBy` of the rows and trims. None of them can be evicted while a read up to that number runs. */
+  /**
+   * The lowest `missedBy` of the kept rows and trims. All of them stay while the scope has a read with this number or
+   * lower.
+   */
   missedBy: number;
 }
 
@@ -105,9 +108,10 @@ export class ReadPins {
   }
 
   /**
-   * Breaks the pins of one scope, if all together keep more than `maxBytes`. It weighs a scope's size by the age of its
-   * oldest read. Otherwise many small pins that last long would break each short read of a large row.
-   * @returns as `delete`. Null: no pin was broken
+   * If the pinned rows of all scopes exceed `maxBytes`, breaks the pins of the costliest scope. A scope's cost is its
+   * bytes times the age of its oldest read. By bytes alone, a short read of one large row would always lose, even when
+   * many slow reads of small rows fill the memory.
+   * @returns the partitions that may have rows to evict now. Null: no pin was broken
    */
   breakAbove(maxBytes: number): ReadonlySet<Partition> | null {
     if (this.#bytes <= maxBytes) return null;

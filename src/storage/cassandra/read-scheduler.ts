@@ -25,14 +25,14 @@ import { holdsTransferWindow } from '../transfer-window.ts';
 const MAX_WAIT_MS = 10_000;
 
 /**
- * The longest time that a running read counts against each limit.
- * - `rows`: against `KNOBS.concurrentRows`. A read that hangs cannot block other reads for longer.
- * - `pace`: against `KNOBS.pacedReads`. Each slot admits at least 100 reads a second, even if the database is far away.
+ * A running read stops counting against a limit after this time.
+ * - `rows` applies to `KNOBS.concurrentRows`, so that a hanging read blocks other reads for a second at most.
+ * - `pace` applies to `KNOBS.pacedReads`, so that each slot admits 100 reads a second even if the database is far away.
  */
 const COUNTS_MS = { rows: 1_000, pace: 10 };
 
 export class ReadScheduler {
-  /** Whether reads are paced. The store sets it to `Environment.isTenantActive`. */
+  /** Whether to limit the reads in flight to `KNOBS.pacedReads`. The store sets it to `Environment.isTenantActive`. */
   isPaced = (): boolean => false;
   readonly #slots = new FairSemaphore(KNOBS.concurrentReads);
   readonly #rows: InFlightLimit;
@@ -65,5 +65,8 @@ export class ReadScheduler {
   }
 }
 
-/** The leading slash selects a branch of the `FairLine` apart from the tenant's other reads. */
+/**
+ * Names a tenant's queue for reads that hold a shared resource. With the leading slash, the `FairLine` treats the name
+ * as another prefix. So these reads do not wait behind the tenant's ordinary reads.
+ */
 const expedited = (name: string): string => `/${name}`;

@@ -29,8 +29,8 @@ const MAX_RECORD_BYTES = 12 * 1024 * 1024;
 /** How long an oversized record waits for writes to the tables, before its commits fail. */
 const TABLES_MS = 10_000;
 /**
- * The batcher stops waiting for chunk writes if none succeeds for this long (longer if the journal is slow too). The
- * unwritten content then goes into the journal record, if it fits.
+ * The batcher stops waiting for chunk writes if none succeeds for this long. With a slow journal it waits longer: twice
+ * the duration of the last journal write. The unwritten content then goes into the journal record, if it fits.
  */
 const CHUNKS_MS = 500;
 const RETRY = { backoffMs: 50, maxBackoffMs: 1_000 };
@@ -119,8 +119,8 @@ export class RecordBatcher {
     const draftOf = (commits: readonly PendingCommit[]) =>
       this.#buffer.draft(commits, time, this.#journal.count - KNOBS.journalRecords);
     for (let attempt = 1, deadline: number | null = null; ; attempt++) {
-      // The first attempt skips chunks for partitions whose writes are failing, because the time-outs would delay all
-      // commits. That content goes into the journal record instead, if it fits.
+      // The first attempt writes no chunks to partitions whose writes are failing, because waiting for their time-outs
+      // would delay all commits. The skipped values go into the journal record instead, if they fit.
       const isPutOff = ({ partition }: ChunkWrite): boolean => attempt === 1 && this.#writeBehind.isStalled(partition);
       const putOff = writes.filter(isPutOff);
       const failures = await this.#writeChunks(

@@ -39,9 +39,11 @@ export const isIndexWrite = (write: Write): write is IndexWrite =>
   (INDEX_KINDS as readonly string[]).includes(write.kind);
 
 /**
- * Whether a write includes a column even if it has not changed. That holds for the key, and for all columns of:
- * - Expiring rows, because a TTL applies only to the columns in the write.
- * - Settings (`prefix`, `topic`). A lost write could otherwise leave the row incomplete, and no server would start.
+ * Whether a write includes a column even if its value has not changed. True for:
+ * - Key columns.
+ * - All columns of an expiring row, because a TTL applies only to the columns in the write.
+ * - All columns of settings (`prefix`, `topic`). If an earlier write of the row was lost, a partial write would leave
+ *   the row incomplete, and no server would start.
  */
 export const isAlwaysWritten = (table: Table, column: string): boolean =>
   expires(table) ||

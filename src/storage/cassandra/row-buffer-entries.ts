@@ -34,7 +34,7 @@ export interface Entry {
   written: Row | null;
   /** The timestamp of the durable state. */
   time: number;
-  /** The number of the last commit that changes the row. */
+  /** The sequence number of the last commit that changed the row. */
   lastCommit: number;
   /**
    * The sequence number of the last read that began before `written` reached the tables. That read may have fetched an
@@ -68,8 +68,9 @@ export interface Partition {
   readonly entries: Map<string, Entry>;
   readonly trims: Trim[];
   /**
-   * Durable deletions of chunks and timer partitions that wait for the write-behind, by `deletionName`. They need their
-   * own list, because the write-behind skips the intermediate row states from which they follow.
+   * The deletions of chunks and of timer partitions that the write-behind has yet to write, by `deletionName`. They are
+   * listed here because the write-behind sees only a row's last durable state. It could not tell which deletions the
+   * states in between have caused.
    */
   readonly deletions: Map<string, Write>;
   /** The write in flight, and the row states that it will leave in the tables. Null: no write is in flight. */
@@ -88,7 +89,7 @@ export interface PendingCommit {
   readonly bytes: number;
 }
 
-/** The content of a record before the journal confirms it. */
+/** The changes in a journal record that is not durable yet. */
 export interface Draft {
   readonly upTo: number;
   readonly states: ReadonlyMap<Entry, Row | null>;
@@ -112,8 +113,8 @@ function cellsOf(entry: Entry, before: Row | null, after: Row): Cells {
   const named: Record<string, unknown> = {};
   for (const { column } of entry.chunks) {
     const chunks = chunksOf(entry, column, (after as Task)[column]);
-    // Writes the reference even if the value looks unchanged. The value may have been replaced and then restored, which
-    // gives it new chunks.
+    // Always writes the `@NAME` reference, even if the value equals that in `before`. A value that changed from A to B
+    // and back to A has new chunks, with a new name.
     if (chunks !== undefined) named[column] = `@${chunks.name}`;
   }
   return difference(entry.table, before, { ...after, ...named });

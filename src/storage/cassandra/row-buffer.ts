@@ -81,7 +81,8 @@ export class RowBuffer {
         const result = await read(pin);
         if (!pin.isBroken) return result;
       } catch (error) {
-        // Ignores the error of a read without its pin, which may have mistaken a change for damage.
+        // If the pin broke, reads again after any error except `StoreUnavailableError`. Without the pinned rows, the
+        // read may have mistaken a concurrent change for damage.
         if (!pin.isBroken || error instanceof StoreUnavailableError) throw error;
       } finally {
         if (!pin.isBroken) for (const partition of this.#pins.delete([pin])) this.#evict(partition);
@@ -186,8 +187,8 @@ export class RowBuffer {
     for (const partitions of [this.#dirty, this.#writing]) {
       for (const [partition, first] of partitions) if (first <= overwritten) moved.add(partition);
     }
-    // Repeats the unwritten changes of `moved`, because the new record overwrites the record that holds them. That
-    // includes writes in flight, which may still fail.
+    // The partitions in `moved` have unwritten changes in the record that is about to be overwritten. Copies those
+    // changes into the new record. Writes in flight are copied too, because they may still fail.
     for (const partition of moved) {
       for (const write of [...(partition.writing?.writes ?? []), ...unwrittenOf(partition).writes]) writes.push(write);
     }
@@ -208,7 +209,8 @@ export class RowBuffer {
     for (const partition of moved) {
       if (this.#writing.has(partition)) this.#writing.set(partition, record);
       if (!this.#dirty.has(partition)) continue;
-      // Keeps the partition overdue, and in its place. Moving it to the end of `#dirty` would hide the write lag.
+      // Makes the partition due at once. `set` keeps its position in `#dirty`, which lists the oldest changes first. At
+      // the end of `#dirty`, the partition would look newly changed, which would hide the write lag.
       this.#dirty.set(partition, record);
       partition.dirtyAt = Number.NEGATIVE_INFINITY;
     }
@@ -228,8 +230,9 @@ export class RowBuffer {
       }
       this.#markDirty(partition, record);
     }
-    // Evicts unneeded entries of the `moved` partitions now. Eviction normally follows a successful write, but their
-    // writes may keep failing. Entries of rows that were created and then deleted would pile up (Q10).
+    // Evicts the unneeded entries of the `moved` partitions, such as rows that were created and deleted again. Normally
+    // a partition's successful write does that. But the writes of these partitions may keep failing, and such entries
+    // would then pile up (Q10).
     for (const partition of moved) this.#evict(partition);
   }
 
@@ -310,14 +313,14 @@ export class RowBuffer {
   }
 
   /**
-   * Evicts the written rows of a partition, unless a running read of them began before their write ended. Such a read
-   * may have fetched an older state.
+   * Evicts the rows of a partition that the tables already have. A row stays while a read runs that began before the
+   * row was written. That read may have fetched the old state, and needs the new one from the buffer.
    */
   #evict(partition: Partition): void {
     const { entries, trims, writing } = partition;
     for (const [name, entry] of entries) {
-      // Keeps a row while it is being written. The check is per row, because a busy partition always has a write in
-      // flight. Skipping the whole partition would never evict its rows.
+      // Keeps a row while it is being written. The partition's other rows can still go. If they had to wait too, a busy
+      // partition's rows would never be evicted, because it always has a write in flight.
       if (writing?.states.has(entry)) continue;
       if (entry.durable !== entry.written || entry.lastCommit > this.#durableCommit) continue;
       if (this.#pins.keeps(partition, entry.table, entry.key, entry.missedBy, entry)) continue;

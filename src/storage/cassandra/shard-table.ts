@@ -73,13 +73,13 @@ const MARKER = { part: PART, shard: -1 };
  */
 const KEEP_JOURNAL_MS = 86_400_000;
 /**
- * Replaces `KEEP_JOURNAL_MS` when more than `KNOBS.formerServers` servers own no shard. A crash loop leaves one journal
- * per start, and each poll must read them all.
+ * The shorter time that replaces `KEEP_JOURNAL_MS` when more than `KNOBS.formerServers` servers own no shard. A server
+ * in a crash loop leaves a journal at each start, and each poll of the servers must read all those journals.
  */
 const CRASH_LOOP_KEEP_MS = 600_000;
 /**
- * How long after its last commit `cleanUp` closes the journal of a dead server that owns no shard. While the journal is
- * open, each new server must wait for missed heartbeats to learn that this server is dead.
+ * If a dead server owns no shard, `cleanUp` closes its journal this long after its last commit. A closed journal shows
+ * at once that the server is dead. With an open one, each new server must first wait for missed heartbeats.
  */
 const KEEP_OPEN_MS = 600_000;
 
@@ -99,7 +99,7 @@ export class ShardTable {
   readonly #releases = new Map<number, number>();
   /** Journal replays by shard. If `take` stops waiting for a replay, the next `take` waits for the same replay. */
   readonly #replays = new Map<number, { readonly since: number | null; readonly done: Promise<void> }>();
-  /** The cached rows of the table, valid until the marker changes. Null: there is no complete read to cache. */
+  /** The rows of the table `shard`, cached until the `MARKER` row changes. Null: nothing is cached. */
   #known: { readonly marker: Cells; readonly shards: readonly Shard[] } | null = null;
   #hadUnreadableJournal = false;
 
@@ -116,8 +116,8 @@ export class ShardTable {
   }
 
   /**
-   * Returns this server's *tenure* of a shard: the number of times it has released the shard. A changed tenure reveals
-   * a release, even if the server has regained the shard since. Null: the server does not own the shard now.
+   * Returns how often this server has released a shard, or null if it does not own the shard now. Two calls return the
+   * same number only if the server has owned the shard all the time in between.
    */
   tenureOf(shard: number): number | null {
     return this.owns(shard) ? (this.#releases.get(shard) ?? 0) : null;
@@ -175,8 +175,8 @@ export class ShardTable {
     }
     await prepare?.();
     for (const { since } of shards) this.#journal.advancePast(since ?? 0);
-    // Stores the timestamp from `advancePast` as the journal's revision, with an empty commit. The next owner starts
-    // its timestamps above that revision, so its writes win over those of all former owners.
+    // The empty commit raises the journal's revision above the timestamps of all former owners. A later owner of these
+    // shards starts its timestamps above that revision, so its writes also win over theirs.
     await this.#commit();
     const since = await this.#setOwner(this.#journal.name, shards);
     if (since === null) return [];
@@ -185,13 +185,14 @@ export class ShardTable {
   }
 
   /**
-   * Fences the former owner's hand-overs before its journal is replayed. It adds one to each shard's row version
-   * (`since`), so that a delayed `give` fails. Otherwise the recipient could serve outdated rows during the replay.
+   * Adds one to each shard's row version (`since`), so that a delayed `give` of the former owner fails. Call it before
+   * the replay of that owner's journal. Otherwise the `give` could succeed during the replay, and its recipient could
+   * serve outdated rows.
    *
-   * A shard needs no fence in two cases:
-   * - It is fenced already: `since` is odd, and ordinary versions are even.
-   * - No `give` can be pending: `since` is above the journal's `revision`. An owner commits before each `give`, and
-   *   this owner has not committed since it got the shard.
+   * It skips a shard in two cases:
+   * - `since` is odd. Ordinary versions are even, so the shard is fenced already.
+   * - `since` is above the journal's `revision`, so the former owner has not committed since it got the shard. An owner
+   *   always commits before a `give`, so no `give` can be pending.
    * @returns the new rows of the shards, or none if another server has changed one of them
    */
   async #fenceHandOvers(shards: readonly Shard[], revision: number): Promise<readonly Shard[]> {
@@ -203,8 +204,9 @@ export class ShardTable {
   }
 
   /**
-   * Replays a former owner's journal into the tables, for the given shards. Skips writes older than that owner's latest
-   * acquisition of the shard (`since`). Those writes could restore rows that another owner deleted in between.
+   * Replays a former owner's journal into the tables, for the given shards. It skips writes older than the shard's
+   * `since`, the time at which that owner last got the shard. Another server may have owned the shard after those
+   * writes, and deleted rows that they would restore.
    * @returns the shards whose writes all succeeded within `waitMs`
    * @throws the error of a read or a write, if no shard is replayed
    */
@@ -228,9 +230,10 @@ export class ShardTable {
 
   /**
    * Starts to copy a journal's records to the tables. It reads about `replayPartBytes` at a time, to bound memory
-   * (Q10). The next read waits only for free memory. So a shard whose writes hang delays other shards only if its rows
-   * fill that memory.
-   * @returns a promise for each shard's replay, as soon as all records are read
+   * (Q10). It reads the next part as soon as memory is free, even if earlier writes still run. So a shard whose writes
+   * hang delays other shards only if its rows fill that memory.
+   * @returns one promise for each shard, as soon as all records are read. Each resolves when the tables have that
+   *   shard's writes
    */
   async #startReplays(shards: readonly Shard[], heads: readonly RecordHead[]): Promise<readonly Promise<void>[]> {
     const memory = new FairSemaphore(replayPartBytes());
@@ -300,13 +303,15 @@ export class ShardTable {
 
   /**
    * Deletes the rows and journals of former servers that own no shard.
-   * @param presumedDead the servers whose journals this call may close. An old revision does not prove that a server
-   *   is dead: after the database's clock is set back, this server's clock is ahead for a while
+   * @param presumedDead the servers whose journals this call may close. The age of a journal's last commit is not
+   *   enough to decide that. After the database's clock is set back, this server's clock is ahead, so even new commits
+   *   look old
    */
   async cleanUp(presumedDead: readonly string[] = []): Promise<void> {
     const { servers } = await serversOf(this.#keyspace, this.#hadUnreadableJournal);
-    // Reads the owners after the servers. In the other order, a server could take a shard and close its journal between
-    // the reads, and this would delete a journal that a failover needs.
+    // Reads the shards' owners only after the servers. In the other order, a server could take a shard and have its
+    // journal closed between the two reads. It would seem to own no shard, and the loop below would delete a journal
+    // that a failover needs.
     const shards = await this.#read();
     const { database, clock } = this.#keyspace;
     const owners = new Set(shards.map(({ owner }) => owner));
@@ -314,7 +319,8 @@ export class ShardTable {
     const keepMs = others.length > KNOBS.formerServers ? CRASH_LOOP_KEEP_MS : KEEP_JOURNAL_MS;
     for (const { name, secret, revision } of others) {
       if (revision !== null) {
-        // Closes the journal, so that a later `cleanUp` deletes it. No failover closes it: its server has no shard.
+        // The journal is still open. A failover never closes it, because its server owns no shard. So this call closes
+        // the journal of a dead server, and a later `cleanUp` deletes it.
         const isOld = clock.now() - revision / 1_000 >= KEEP_OPEN_MS;
         if (isOld && presumedDead.includes(name)) await closeJournal(this.#keyspace, name);
         continue;
@@ -324,8 +330,9 @@ export class ShardTable {
       if (!hasLeft && clock.now() - last < keepMs) continue;
       const time = this.#journal.nextTime();
       await database.write([{ kind: 'delete', table: JOURNAL, key: { server: name }, time }]);
-      // The database stamps conditional writes with its own clock. If that clock was ahead, the journal has survived
-      // the deletion. The server's row then stays, so that a later `cleanUp` finds the journal again.
+      // The journal can survive the deletion: its cells have timestamps from the database's clock, which may be later
+      // than `time`. In that case the row in `server` must stay, so that a later `cleanUp` finds the journal and tries
+      // again.
       if (await hasJournal(this.#keyspace, name)) continue;
       await database.write([{ kind: 'delete', table: SERVER, key: { part: PART, server: name }, time }]);
     }
@@ -353,8 +360,8 @@ export class ShardTable {
     });
     const wasApplied = async (): Promise<boolean> => {
       const found = await this.#read(true);
-      // The batch was applied only if every shard has the new values. A peer may have written the same values to some
-      // of the shards (see `#fenceHandOvers`).
+      // Checks every shard, because one match does not prove that this batch was applied. A peer that fences some of
+      // the same shards writes identical values to them (see `#fenceHandOvers`).
       return shards.every(
         (one) => found[one.shard]!.owner === owner && found[one.shard]!.since === (sinceOf?.(one) ?? since),
       );
@@ -363,7 +370,8 @@ export class ShardTable {
   }
 
   /**
-   * Reads the whole table only if the marker has changed. Each server polls the table, which is large with many shards.
+   * Returns the rows of the table `shard`, from the cache if the `MARKER` row is unchanged. That saves reading the
+   * whole table in each poll, which is costly with many shards.
    */
   async #readIfChanged(): Promise<readonly Shard[]> {
     const known = this.#known;
@@ -380,8 +388,9 @@ export class ShardTable {
       const { owner = null, since = null } = stored.get(shard) ?? {};
       return { shard, owner, since } as Shard;
     });
-    // Caches the rows only if this read has seen the whole last batch. The marker has the number of its rows.
-    // A replica can have the marker without those rows, because a poll reads, and so repairs, only the marker.
+    // Caches the rows only if they include the table's whole last change: `marker.changed` rows must have the marker's
+    // `since`. A replica can have the new marker but old shard rows, because polls read only the marker, and
+    // Cassandra's read repair copies only the rows that were read.
     const marker = stored.get(MARKER.shard);
     const isCurrent =
       marker !== undefined && shards.filter(({ since }) => since === marker.since).length === marker.changed;

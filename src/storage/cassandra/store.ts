@@ -127,15 +127,16 @@ export class CassandraStore implements AuditableStore {
   }
 
   /**
-   * Reads rows by key. It merges the tables with the row buffer after the last `await`, so all rows are from one
-   * moment.
+   * Reads rows by key. All returned rows are from one moment, because no `await` follows the final merge of the fetched
+   * rows with the row buffer.
    */
   async read<T extends Table>(table: T, keys: readonly KeyOf<T>[]): Promise<readonly (Rows[T] | null)[]> {
     if (!this.#mayRead(table)) await this.#untilReadable(table);
     return this.#readContent(table, keys, async () => {
       const stored = new Map<string, Row | null>();
       for (;;) {
-        // The buffer may evict a written row during the fetch. The next iteration then fetches that row too.
+        // Takes each row from the buffer, or else from the rows fetched so far. The loop repeats until no row is
+        // missing, because the buffer may evict a row while others are being fetched.
         const rows = keys.map((key) => {
           const unwritten = this.#buffer.find(table, key);
           if (unwritten !== undefined) return unwritten;
@@ -162,9 +163,9 @@ export class CassandraStore implements AuditableStore {
   }
 
   /**
-   * Runs a read of rows that may have large content. Missing chunks prove damage only on the shard's owner. Another
-   * server may see a deletion in progress, which only the owner's row buffer knows of.
-   * @throws QueueError `not-owner` instead of StoreDamagedError, unless this server was the owner throughout the read
+   * Runs a read of rows that may have large content. If chunks are missing, only the shard's owner reports damage. On
+   * another server, the cause may be a deletion in progress, which only the owner's row buffer shows.
+   * @throws QueueError `not-owner` if the read finds damage, but this server did not own the shard for the whole read
    */
   #readContent<T>(table: Table, keys: readonly object[], read: () => Promise<T>): Promise<T> {
     if (!hasParts(table)) return this.#buffer.during(table, keys, read);
@@ -296,7 +297,8 @@ export class CassandraStore implements AuditableStore {
     for (const places of [reader.placesOf('task'), reader.placesOf('delayed')]) {
       for await (const page of places) {
         for (const place of page) {
-          // The tasks of a log's segment are adjacent, so this check drops all duplicates.
+          // Yields each segment of a log only once. Its tasks are adjacent in the scan, so comparing with `last` is
+          // enough.
           if (place.topic !== last?.topic || place.tier !== last.tier || place.segment !== last.segment) yield place;
           last = place;
         }
@@ -317,7 +319,8 @@ export class CassandraStore implements AuditableStore {
     if (this.#closing !== null) return Promise.reject(new StoreUnavailableError(`${this.description} is closed`));
     if (this.#commits.fenced !== null) return Promise.reject(this.#commits.fenced);
     const durable = this.#commits.add(this.#buffer.send(changes, trimmed), onRefused);
-    // Writes these rows at once, because their callers wait until the tables have them (`cluster/until-written.ts`).
+    // Writes prefix settings and API keys to the tables without the usual delay. A call that changes them waits until
+    // the tables have the change (`cluster/until-written.ts`).
     for (const awaited of ['prefix', 'apiKey'] as const) {
       const partition = changes.some(({ table }) => table === awaited) && this.#buffer.partition(awaited, {});
       if (partition) durable.then(() => this.#writeBehind.writeNow(partition)).catch(() => {});
@@ -337,7 +340,7 @@ export class CassandraStore implements AuditableStore {
     return assertUnsealed(this.description, this.#keyspace.reader);
   }
 
-  /** The shards with rows that the tables have refused so far. They cannot move until those rows are written. */
+  /** The shards with rows whose writes to the tables are failing. These shards cannot move until the writes succeed. */
   get stalledShards(): ReadonlySet<number> {
     return this.#writeBehind.stalledShards;
   }

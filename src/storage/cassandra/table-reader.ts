@@ -71,8 +71,8 @@ export class TableReader {
   }
 
   /**
-   * Reads rows by key, and then only the chunks that they refer to. Any number of unused or deleted chunks can lie
-   * under a task's key, so a read of all its parts would have no bound (Q10).
+   * Reads rows by key, and then the chunks that those rows refer to. It does not read everything under a task's key,
+   * because that can include any number of unused or deleted chunks (Q10).
    */
   async #readRows(table: Table, key: RowsQuery['key'], columns?: readonly string[]): Promise<readonly Row[]> {
     const query = { table: wideTableOf(table), key: { ...key, ...partOf(table) }, ...(columns && { columns }) };
@@ -104,8 +104,8 @@ export class TableReader {
   }
 
   /**
-   * Checks that a fetched row has all its large content. Call it only for rows that have no newer state in the row
-   * buffer. An outdated row may lack chunks, because they can be deleted between two pages of a read.
+   * Checks that a fetched row has all its large content. Do not call it for a row that has a newer state in the row
+   * buffer. The chunks of such an outdated row may have been deleted during the read, which is no damage.
    * @throws StoreDamagedError
    */
   checkContent(table: Table, row: Row): Row {
@@ -151,7 +151,8 @@ export class TableReader {
     const read = () => this.#breaker.readRange({ ...query, limit: count, pageRows });
     const found = await this.#reads.run(nameIn(query.key), read, count);
     if (found.length < count) return { rows: assemble(table, found), last: null };
-    // Each task can have any number of deleted chunks (Q10). If they crowd the page, a read by key passes them by.
+    // Deleted chunks leave placeholder rows, and one task can have any number of them (Q10). If they fill more than
+    // half of the page, the reader fetches the tasks by their ids instead, which skips those placeholders.
     const deletedChunks = table === 'task' ? found.filter((row) => isPlaceholder(row) && row.part !== '') : [];
     if (deletedChunks.length > count / 2) {
       const first = found.find(({ id }) => (id as number) >= 0)!;
@@ -162,8 +163,8 @@ export class TableReader {
     // Leaves the last row to the next page, because this page may end between the chunks of its large content.
     const end = found.findLastIndex((row) => compareRows(table, row, found.at(-1)!) !== 0);
     if (end >= 0) return { rows: assemble(table, found.slice(0, end + 1)), last: rowOf(table, found[end]!) };
-    // The parts of one row fill the page, so this reads that row by its key. A longer page could fetch any number of
-    // large rows behind it (Q10).
+    // The whole page holds only one row and its chunks, so the reader fetches that row by its key. Raising the page's
+    // limit instead could also fetch any number of large rows that follow it (Q10).
     const last = rowOf(table, found[0]!);
     return { rows: await this.#readRows(table, primaryKeyOf(table, last), columns), last };
   }
@@ -271,7 +272,7 @@ function readKeysOf(table: Table, keys: readonly object[]): readonly RowsQuery['
 const idsInSegment = (first: number, count: number): readonly number[] =>
   Array.from({ length: Math.min(count, KNOBS.segmentSize - (first % KNOBS.segmentSize)) }, (_, index) => first + index);
 
-/** The part of a key that identifies its tenant, or an empty text. */
+/** The topic, prefix or name in a key, by which the read scheduler finds the tenant. Empty: the key has none. */
 const nameIn = ({ topic, prefix, name }: RowsQuery['key']): string => String(topic ?? prefix ?? name ?? '');
 
 const isPlaceholder = ({ version }: Cells): boolean => version === 0;
@@ -285,7 +286,10 @@ const isOfTopic = (table: Table): boolean => table === 'checkpoint' || table ===
 /** Whether a cell holds `@NAME`, the name of some chunks, in place of its content. */
 const isReference = (cell: unknown): cell is string => typeof cell === 'string' && cell.startsWith('@');
 
-/** The length of a large value, with which the name of its chunks ends. It reveals a lost chunk. */
+/**
+ * Parses a value's length from the name of its chunks: 20002 for `payload/x7Kq.20002`. If the joined chunks are
+ * shorter, a chunk is lost.
+ */
 const lengthIn = (name: string): number => Number(name.slice(name.lastIndexOf('.') + 1));
 
 /** Converts cells to engine rows. Drops placeholders of deleted rows, and replaces each `@NAME` with its content. */
@@ -299,7 +303,7 @@ function assemble(table: Table, found: readonly Cells[]): readonly Row[] {
   return found.flatMap((row) => {
     if (row.part !== '' || isPlaceholder(row)) return [];
     const whole = { ...row };
-    // A read of `HEAD_COLUMNS` leaves the payload undefined. Null means that its cell is lost.
+    // A null payload means that its cell is lost. An undefined payload was just not requested (`HEAD_COLUMNS`).
     if (row.payload === null) whole.payload = LOST_CONTENT;
     for (const column of CONTENTS) {
       const text = row[column];

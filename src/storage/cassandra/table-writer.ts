@@ -30,8 +30,8 @@ const SHARED = { bytes: 5 * 1024, partitions: 10 };
 /** The seconds added to each TTL, because the nodes' clocks may differ. */
 const EXPIRY_SLACK_S = 60;
 /**
- * The minimum TTL, just above `gc_grace_seconds`. An expired cell remains a tombstone until `gc_grace_seconds` after
- * its write. With this TTL, Cassandra can purge the cell as soon as it expires.
+ * The minimum TTL, just above `gc_grace_seconds`. Cassandra can purge an expired cell only when `gc_grace_seconds` have
+ * passed since the cell was written. With a shorter TTL, the cell would stay as a tombstone until then.
  */
 const MIN_TTL_S = GRACE_S + EXPIRY_SLACK_S;
 /** The latest expiry that Cassandra can store in 32 bits (January 2038), in seconds since 1970. */
@@ -82,8 +82,8 @@ export class TableWriter {
   }
 
   /**
-   * Writes rows of one partition, and the index entries of its checkpoints. Removes each finished write from
-   * `unwritten`, so a retry repeats only the rest. Otherwise one failed request would restart a large partition.
+   * Writes the rows of one partition, and the index entries of its checkpoints. It removes each finished write from
+   * `unwritten`, so that a retry after a failure repeats only the remaining writes.
    * @param concurrency the limit on this partition's batches in flight. Default: half of `KNOBS.concurrentBatches`. One
    *   batch at a time would take seconds for a large partition, and delay a failover
    */
@@ -101,7 +101,8 @@ export class TableWriter {
     const writeEntries = () =>
       Promise.all(entries.map((write) => this.#indexes.write(write).then(() => finish([write]))));
     await Promise.all([this.#writeRows(rows, isRetry, concurrency, finish), isRetry ? null : writeEntries()]);
-    // Retries index writes in a retry slot. Otherwise a hanging partition could take all slots of `IndexTables`.
+    // On a retry, the index writes first wait for one of `#retrySlots`. Without that limit, retries on a hanging
+    // partition could take all slots of `IndexTables`.
     if (isRetry && entries.length > 0) await this.#inSlot(entries[0]!, isRetry, writeEntries);
   }
 
@@ -116,8 +117,8 @@ export class TableWriter {
       await pMap(batches, ({ rows }) => this.#writeBatch(rows, isRetry).then(() => onWritten(rows)), { concurrency });
       return;
     }
-    // Shares a request with other partitions, up to `SHARED.bytes`. Each batch counts with a minimum size, so that at
-    // most `SHARED.partitions` batches fit.
+    // A single batch shares a request of up to `SHARED.bytes` with other partitions. Even a tiny batch is given a
+    // weight of `SHARED.bytes / SHARED.partitions`, so that no request spans more than `SHARED.partitions` partitions.
     const isWritten = await this.#writeShared(writes, Math.max(batches[0]!.bytes, SHARED.bytes / SHARED.partitions));
     // Retries these rows alone, because the shared request may have failed on another partition that has no quorum.
     if (!isWritten) await this.#writeBatch(writes);
@@ -162,8 +163,8 @@ export class TableWriter {
   }
 
   /**
-   * Deletes all rows between `first` and `last`, which are already deleted. It rewrites the `placeholder` row that
-   * stands in for each of those two. The table's only clustering column must be a name.
+   * Deletes the placeholders of deleted rows between `first` and `last`, with one range tombstone. `first` and `last`
+   * are placeholders too. They stay, and are written again. The table's only clustering column must be a name.
    */
   deleteBetween(table: Table, first: object, last: object, time: number): Promise<void> {
     const nameOf = (row: object) => (row as Cells)[layoutOf(table).order[0]!] as string;
@@ -252,8 +253,8 @@ function batchesOf(writes: readonly RowWrite[]) {
 }
 
 /**
- * Splits a batch into requests, by moving a task's large `result` into a second request. With the payload in the same
- * request, the row could exceed Cassandra's 16 MiB for one write.
+ * Returns the requests for a batch, usually just one. A task's large `result` gets a second request, because payload
+ * and result together could exceed Cassandra's limit of 16 MiB for one write.
  */
 function requestsOf(batch: readonly RowWrite[]): readonly (readonly RowWrite[])[] {
   const write = batch[0]!;

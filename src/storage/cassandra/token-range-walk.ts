@@ -1,6 +1,7 @@
 /**
- * The completion scanner's walk on Cassandra. It divides the token ring into equal slices, one for each shard. The
- * checkpoint table is sorted by token, so each slice holds topics of all shards.
+ * The completion scanner's walk through all checkpoints on Cassandra. It divides the token ring into as many equal
+ * slices as there are shards. A slice is not a shard, though: tokens come from another hash, so each slice holds topics
+ * of all shards.
  */
 import { type CheckpointPage, type CheckpointWalk, wholeTopics } from '../checkpoint-walk.ts';
 import { hasSameEntries } from '../indexes.ts';

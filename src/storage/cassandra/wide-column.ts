@@ -72,7 +72,10 @@ export interface Put {
   readonly table: WideTable;
   /** The whole key, and the cells to set. */
   readonly cells: Cells;
-  /** The seconds until the cells expire. 0: never. With any `ttlS`, the row disappears when its last cell is gone. */
+  /**
+   * The seconds until the cells expire. 0: never. If `ttlS` is given, even as 0, the row exists only while it has a
+   * cell outside its key.
+   */
   readonly ttlS?: number;
 }
 
@@ -89,7 +92,10 @@ export interface Delete {
 /** A write with its timestamp, in microseconds since 1970. */
 export type Mutation = (Put | Delete) & { readonly time: number };
 
-/** A part of a conditional write. The database chooses its timestamp. A missing row has null in each expected cell. */
+/**
+ * One mutation of a conditional write. The database chooses its timestamp. `expect` is the condition: the values that
+ * the row's cells must have. If the row does not exist, its cells count as null.
+ */
 export type ConditionalMutation = (Put & { readonly expect?: Cells }) | Delete;
 
 /** The result of a conditional write. `unknown`: it timed out, and may have been applied, or be applied later. */

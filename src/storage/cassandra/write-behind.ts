@@ -6,8 +6,9 @@
  * `TableWriter`. It retries a failed write until `stop` is called. The journal keeps the rows meanwhile, and the store
  * refuses new tasks when the buffer is full.
  *
- * While a tenant is active, it paces its writes (Q10). A burst of one tenant's rows would otherwise occupy the event
- * loop and the nodes for seconds, and delay all commits. If partitions wait for the pace, the engine throttles writes.
+ * While a tenant is active, the service *paces* its writes: it limits the rows in flight (Q10). A burst of one tenant's
+ * rows would otherwise occupy the event loop and the nodes for seconds, and delay all commits. If that limit holds
+ * partitions back, the engine throttles writes.
  */
 import { backoffMs } from '../../core/backoff.ts';
 import { KNOBS } from '../../core/knobs.ts';
@@ -22,20 +23,24 @@ import type { RowBuffer } from './row-buffer.ts';
 import type { Partition } from './row-buffer-entries.ts';
 import { type TableWriter, WRITE_BYTES } from './table-writer.ts';
 
-/** The number of checks for due partitions in each `KNOBS.writeBehindMs`. */
+/**
+ * The service looks for due partitions this many times per `KNOBS.writeBehindMs`. A *tick* is the time between two of
+ * those checks.
+ */
 const TICKS = 4;
 const RETRY = { backoffMs: 100, maxBackoffMs: 2_000 };
 export const FLUSH_TIMEOUT_MS = 10_000;
 const FLUSH_POLL_MS = 10;
 /**
- * The limits that pace writes while a tenant is active:
- * - Up to `KNOBS.pacedRows` rows may be in flight. A partition's request overhead counts as `rowsPerPartition` rows.
- * - If even the fastest write took longer than `nearMs`, the limit grows in proportion to that latency.
- * - Once partitions have waited for one tick, `isBehind` is true. After `patientTicks`, the limit doubles with each
- *   tick. The engine never throttles leases and acks, so they could otherwise keep the store behind for ever.
- * - A write stops counting after `countsMs` per `KNOBS.pacedRows` rows, so that a hanging node cannot block the rest.
- * - While partitions wait, the service checks for room every `pollMs`.
- * - One partition has at most `batches` requests under way.
+ * While a tenant is active, about `KNOBS.pacedRows` rows may be in flight. These numbers tune that limit:
+ * - `rowsPerPartition`: each partition counts as this many extra rows, for the overhead of its request.
+ * - `nearMs`: the latency of a nearby database. If the fastest write took twice as long, the limit doubles.
+ * - `patientTicks`: once partitions have waited this many ticks, the limit doubles with each tick. Otherwise the
+ *   backlog could last for ever, because the engine never throttles leases and acks.
+ * - `countsMs`: a write stops counting against the limit after this time, so that a hanging node cannot block other
+ *   writes. A write of more than `KNOBS.pacedRows` rows counts longer, in proportion.
+ * - `pollMs`: how often the service checks for room while partitions wait.
+ * - `batches`: the most requests in flight for one partition, on a nearby database.
  */
 const PACE = { rowsPerPartition: 3, nearMs: 5, patientTicks: 4, countsMs: 50, pollMs: 3, batches: 2 };
 
@@ -51,9 +56,9 @@ export class WriteBehind {
   /** The partitions whose write has failed, and has not succeeded since. */
   readonly #stalled = new Set<Partition>();
   readonly #isTenantActive: () => boolean;
-  /** The paced writes under way, each with the time at which it stops counting. */
+  /** The running writes that count against the limit on rows in flight (`PACE`). Each counts until the time `until`. */
   readonly #paced = new Set<{ readonly rows: number; readonly until: number }>();
-  /** Since when due partitions have been waiting for the pace. Null: none waits. */
+  /** Since when the limit on rows in flight (`PACE`) has been holding due partitions back. Null: no partition waits. */
   #waitingSince: number | null = null;
   /** The duration of the fastest write. Null: none has ended yet. */
   #fastestMs: number | null = null;
@@ -78,8 +83,10 @@ export class WriteBehind {
   }
 
   /**
-   * Whether the write backlog is too large. The limits on partitions and bytes apply only while a healthy write is
-   * running, so failing partitions alone do not trigger them.
+   * Whether the backlog is so large that the engine must throttle writes. True in two cases:
+   * - The limit on rows in flight (`PACE`) has held partitions back for over a tick.
+   * - Too many partitions are being written, or too many bytes are unwritten. This counts only while a write that has
+   *   not failed is running, so failing partitions alone do not throttle the engine.
    */
   get isBehind(): boolean {
     if (this.#waitedTicks > 1) return true;
@@ -193,7 +200,7 @@ export class WriteBehind {
     return Math.max(1, (this.#fastestMs ?? 0) / PACE.nearMs);
   }
 
-  /** How long due partitions have been waiting for the pace, in ticks. */
+  /** For how many ticks the limit on rows in flight (`PACE`) has been holding due partitions back. */
   get #waitedTicks(): number {
     if (this.#waitingSince === null) return 0;
     return (this.#keyspace.runtime.monotonic() - this.#waitingSince) / (KNOBS.writeBehindMs / TICKS);
@@ -203,7 +210,7 @@ export class WriteBehind {
     return this.#isStopped ? [] : this.#buffer.due(changedBefore, this.#journal.count - KNOBS.journalRecords / 2);
   }
 
-  /** Whether the running and the failing writes fill their memory budget. If so, a later tick starts further ones. */
+  /** Whether the running writes and the retries use up their memory budget. If so, further writes must wait. */
   get #isOutOfMemory(): boolean {
     return this.#healthyWrites * WRITE_BYTES + this.stalledBytes > maxRetainedBytes();
   }

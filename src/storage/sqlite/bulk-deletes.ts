@@ -7,10 +7,13 @@ import type { Database, Statement } from 'better-sqlite3';
 import type { FittedTrim, TrimmedRange } from '../store.ts';
 import { LIMIT } from './table-rows.ts';
 
-/** A task costs one extra row of the trim budget per this many bytes. SQLite must read a value's pages to free them. */
+/**
+ * In `fit`, a large task counts as one more row for each this many bytes. It costs more to delete, because SQLite must
+ * read all of its pages to free them.
+ */
 const BYTES_PER_ROW = 8 * 1024;
 
-/** `contentBytes` in SQL. */
+/** Builds the SQL expression for the size of a column's value, like `contentBytes` in `../tables.ts`. */
 const bytesOf = (column: string): string =>
   `iif(substr(${column}, 1, 1) = '#', CAST(substr(${column}, 2) AS INTEGER), ifnull(octet_length(${column}), 0))`;
 

@@ -8,7 +8,10 @@ import { checkHeader, checkTables, damaged } from './inspect.ts';
 
 const CHECK = 'PRAGMA integrity_check(3)';
 
-/** Runs `CHECK` in a thread. It posts the lines of the result, or the fields of an error, which cannot be cloned. */
+/**
+ * The source of the thread that runs `CHECK`. The thread posts the lines of the result. After an error, it posts only
+ * `message` and `code`, because the error object cannot be cloned.
+ */
 const PROGRAM = `
 const { parentPort, workerData: { driver, file } } = require('node:worker_threads');
 let db, answer;

@@ -32,8 +32,9 @@ function definitionOf(table: Table): TableDefinition {
     return [snakeCase(name), type.endsWith('?') ? sqlType : `${sqlType} NOT NULL`, about];
   });
   if (table === 'task') columns.push(SPARE);
-  // Tables with a `uid` keep their rowid, which stores rows in order of arrival. Tasks that arrive together then share
-  // pages, so a commit writes fewer pages. Expired rows are deleted by their rowid.
+  // Two kinds of table keep their rowid:
+  // - Tables with a `uid`. The rowid stores rows in order of arrival, so a commit's new tasks share few pages.
+  // - Tables whose rows expire, because expired rows are deleted by their rowid.
   const options = 'uid' in TABLES[table].columns || expires(table) ? 'STRICT' : 'STRICT, WITHOUT ROWID';
   return { name: snakeCase(table), about, columns, key: key.map(snakeCase).join(', '), options };
 }

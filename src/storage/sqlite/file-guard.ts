@@ -44,7 +44,7 @@ export class FileGuard {
   /** Call it before the file is closed. */
   stop(): void {
     clearInterval(this.#timer);
-    // Tries the checkpoint once more, because the disk may have been full.
+    // Lets `#leavePath` try its WAL checkpoint again. An earlier attempt may have failed on a full disk.
     this.#hasCheckpointed = false;
     if (this.#check() !== null) this.#leavePath(false);
   }
@@ -64,9 +64,12 @@ export class FileGuard {
   }
 
   /**
-   * Copies the WAL's commits into a moved file, and keeps the WAL away from its replacement. SQLite does neither. The
-   * WAL is not emptied: if the file was deleted, a copy of it may still need those commits.
-   * @param sparesSnapshot postpones the copying, because a running backup may be the last copy of a deleted file
+   * Handles a store file that is no longer at its path:
+   * 1. If another file has taken the path, renames the WAL. SQLite would otherwise apply the WAL to that file.
+   * 2. Copies the WAL's commits into the original file, which is still open. The WAL keeps them too: if the file was
+   *    deleted, a copy of the file may still need them.
+   * @param sparesSnapshot postpones step 2, which would cancel a running backup. That backup may be the last copy of a
+   *   deleted file
    */
   #leavePath(sparesSnapshot: boolean): void {
     try {

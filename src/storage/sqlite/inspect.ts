@@ -60,7 +60,10 @@ function checkSchemaNumber(number: number, path: string): void {
   );
 }
 
-/** Compares a file's length with its header. A file with a WAL or rollback journal may be shorter, so it passes. */
+/**
+ * Checks that a file is as long as its header says. Skips that check if the file has a WAL or a rollback journal,
+ * because an intact file may then be shorter.
+ */
 function checkSize(file: string, name: string, header: Buffer, size: number): void {
   const stored = header.readUInt16BE(16);
   const pageSize = stored === 1 ? 65_536 : stored;

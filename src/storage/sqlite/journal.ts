@@ -31,11 +31,9 @@ const NEIGHBOURS = 64;
 const MAX_ROWS = 16_000;
 /** The maximum size of the content of deferred rows. Even a small update holds its row's payload in memory (Q10). */
 const MAX_CONTENT = 16 * 1024 * 1024;
-/**
- * The maximum age of a deferred row: the number of later commits, and the total length of their records. Both limits
- * bound the next replay.
- */
+/** A deferred row is written to its table after at most this many commits. That bounds the next replay. */
 const MAX_COMMITS = 1_000;
+/** A deferred row is also written once the journal has grown by this length since the row was deferred. */
 const MAX_LENGTH = 8 * 1024 * 1024;
 /** The number of obsolete records that are deleted together, because each deletion writes several pages. */
 const DELETED_TOGETHER = 64;
@@ -52,8 +50,8 @@ interface Group {
   /** The total length of the records before `since`. */
   readonly lengthBefore: number;
   /**
-   * The value of `Journal.#content` when the group was created. The current value minus this one is the length of the
-   * content deferred since then.
+   * The value of `Journal.#content` when the group was created. `#content - contentBefore` is the size of the content
+   * that was deferred since then.
    */
   readonly contentBefore: number;
   /** The deferred updates by task id. `before` is the row's state in the table. */
@@ -123,8 +121,9 @@ export class Journal {
   }
 
   /**
-   * Writes a commit's record, if it needs one. Call it inside the commit's transaction. With both lists empty, it
-   * flushes all deferred rows.
+   * Writes the updates that a commit can defer as one journal record. Call it inside the commit's transaction.
+   * @returns what the store must write to the tables now. If `changes` and `trimmed` are empty, that is all deferred
+   *   rows
    */
   write(changes: readonly RowChange[], trimmed: readonly TrimmedRange[]): Rest {
     const deferred = isScattered(changes) ? changes.filter(canWait) : [];
@@ -200,7 +199,8 @@ export class Journal {
       this.#rows++;
     }
     if (!('uid' in before && 'uid' in after)) return;
-    // Counts new content too. A record has only one copy of equal values, so `MAX_LENGTH` does not bound their memory.
+    // Adds the row's old and new content to `#content`, which `MAX_CONTENT` limits. `MAX_LENGTH` alone would not bound
+    // the memory of new content: a record stores a value once, even if many rows get it.
     for (const column of LONG_COLUMNS) {
       if (known === undefined) this.#content += heapBytesOf(before[column]);
       if (after[column] !== before[column]) this.#content += heapBytesOf(after[column]);
@@ -259,8 +259,8 @@ function canWait({ table, before, after }: RowChange): boolean {
 /**
  * Whether a change of content can be deferred to the journal. Two kinds of change cannot:
  * - The new value is binary, because a record is JSON.
- * - The old or new value refers to the table `content`. A trim looks up such references in the task table, to delete
- *   the content.
+ * - The old or new value refers to the table `content`. A trim finds the content to delete by reading these references
+ *   in the table `task`, so they must be up to date there.
  */
 const fits = (before: unknown, after: unknown): boolean =>
   after === before || !(after instanceof Uint8Array || isContentRef(before as string) || isContentRef(after as string));

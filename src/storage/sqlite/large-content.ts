@@ -104,7 +104,8 @@ export class LargeContent {
   whole(row: ContentRow): ContentRow {
     if (!isName(row.value)) return row;
     const chunks = this.#chunks.all(row.value);
-    // The name ends with the length. Without this check, a lost chunk would silently shorten the value.
+    // `row.value` is the name of the chunks, and ends with their total length. Without this check, a lost chunk would
+    // silently shorten the value.
     const isWhole = row.value.endsWith(`.${chunks.reduce((sum, chunk) => sum + chunk.length, 0)}`);
     if (!isWhole) return { ...row, value: LOST_CONTENT };
     if (typeof chunks[0] === 'string') return { ...row, value: chunks.join('') };

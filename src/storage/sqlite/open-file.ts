@@ -161,9 +161,9 @@ function inspectFile(file: string): { readonly contentsChecked: boolean; readonl
 }
 
 /**
- * Whether any thread of this process has a file open. If a process closes *any* descriptor of a file, POSIX drops all
- * of its locks on the file. So a second open, even to read the header, would unlock the store. A system without
- * `/dev/fd` hides the files of other threads.
+ * Whether any thread of this process has a file open. Such a file must not be opened again, even to read its header.
+ * Closing that second descriptor would unlock the store, because POSIX then drops all of the process's locks on the
+ * file. On a system without `/dev/fd`, this function sees only the stores of this thread.
  */
 function isOpenHere(identity: string): boolean {
   const descriptors = existsSync('/dev/fd') ? readdirSync('/dev/fd') : [];

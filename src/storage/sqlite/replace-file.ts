@@ -44,7 +44,7 @@ export async function stageSqliteStore(from: string, to: string, options: CopyOp
     throw new StoreUnavailableError(
       `${source} has a log (-wal) beside it, so it is a store that was in use, not a backup. To make a backup of it, use ebbmark backup`,
     );
-  // An idle server has an empty WAL.
+  // An empty WAL passes the check above, but may belong to an idle server. So this also tests the lock.
   if (existsSync(`${realpathSync(source)}-wal`)) assertUnused(source);
   const hasOldStore = existsSync(target) || hasWal(target) || existsSync(orphanOf(target));
   if (hasOldStore && options.overwrite !== true)
@@ -70,7 +70,8 @@ function installStore(path: string, target: string): string | null {
   if (hasWal(path))
     throw new StoreUnavailableError(`failed to finish the new file, so ${target} is unchanged. The disk may be full`);
   const kept = swapFiles(path, target);
-  // Moves an orphaned WAL last. Until the new file is in place, it must keep servers from opening the old one.
+  // Moves an orphaned WAL away only after the swap. Servers refuse a store with such a WAL beside it, so none can open
+  // the old file meanwhile.
   if (existsSync(orphanOf(target))) renameSync(orphanOf(target), orphanOf(kept ?? aside(target)));
   return kept;
 }
@@ -116,7 +117,7 @@ interface OldStore {
   release(): void;
 }
 
-/** Locks the old store. It leaves a store that no server can open unlocked and unchanged. */
+/** Locks the old store. If no server could open it anyway, as when it is damaged, takes no lock and changes nothing. */
 function lockOld(target: string): OldStore {
   try {
     const { db, close } = openFile(target, false);

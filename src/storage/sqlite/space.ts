@@ -18,7 +18,7 @@ import type { Snapshots } from './snapshot.ts';
 
 const STEP_PAGES = 64;
 const STEP_MS = 2;
-/** If moving one page makes a step too long, the work pauses for this multiple of the excess. */
+/** After a step that took over twice `STEP_MS`, `reclaim` pauses for this many times the time beyond `STEP_MS`. */
 const REST_FACTOR = 4;
 /** Truncates the file after this many moved pages. A single truncation of 280 MB took 100 ms. */
 const TRUNCATE_PAGES = 1_024;
@@ -39,7 +39,10 @@ export interface Writes {
   whenIdle(work: () => void): Promise<void>;
 }
 
-/** Whether the disk lacks room for a small file. A failed test write by SQLite would roll back the journal replay. */
+/**
+ * Whether the disk lacks room for `bytes`. It writes a separate file to find out. A test write through SQLite would, if
+ * it failed, roll back the open transaction that holds the journal replay.
+ */
 export function isDiskFull(path: string, bytes: number): boolean {
   const probe = `${path}-probe`;
   try {
@@ -96,8 +99,8 @@ export class Space {
       movedPages = 0;
       this.#checkpoint();
     }
-    // Only a WAL checkpoint shrinks the WAL file. Runs one if pages have moved, or if the store is idle. A busy store
-    // would grow the WAL again at once.
+    // Runs a WAL checkpoint, which shrinks the WAL file, if pages have moved or the store is idle. On a busy store,
+    // shrinking the WAL is pointless, because it would grow again at once.
     if (movedPages > 0 || this.#writes.commits - this.#commitsSeen < IDLE_COMMITS) this.#checkpoint();
     this.#commitsSeen = this.#writes.commits;
   }

@@ -34,8 +34,9 @@ import { isDiskFull, Space, type Writes } from './space.ts';
 import { type RowChange, TableRows } from './table-rows.ts';
 
 /**
- * The back-off after a journal replay has failed to commit. Each retry replays again, and can block for a second. So if
- * the replay took over `ms`, the store refuses writes for `pauseFactor` times that long, and while the disk is full.
+ * The back-off after a journal replay has failed to commit. Each write would repeat the replay, which can block for a
+ * second. So if the replay took over `ms`, the store refuses writes for `pauseFactor` times the replay's duration.
+ * After that pause, it still refuses them while the disk is full.
  */
 const SLOW_REPLAY = { ms: 50, pauseFactor: 20 };
 
@@ -65,7 +66,9 @@ const EXTRA_EXPIRIES = 10;
 const LARGE_BYTES = 4_096;
 /** The maximum number of rows that one step trims. That takes about 5 ms. */
 const TRIM_ROWS = 1_000;
-/** The same for receipts. Each can have 100 KB, and then takes 0.4 ms to delete. */
+/**
+ * The maximum number of expired producer receipts that one step deletes. A receipt of 100 KB takes 0.4 ms to delete.
+ */
 const TRIM_RECEIPTS = 25;
 /** The size of the test write that checks whether the disk works again after an error. */
 const PROBE_BYTES = 64 * 1024;
@@ -100,7 +103,10 @@ export class SqliteStore implements AuditableStore, Writes {
   readonly #pages: Statement<[], readonly [number, number, number]>;
   /** The length of the journal at the last `reclaim`. */
   #journalSeen = 0;
-  /** Whether the replay of the previous run's journal is committed. Until then, reads see it in an open transaction. */
+  /**
+   * Whether the replay of the previous run's journal is committed. While this is false, the replayed rows exist only in
+   * an open transaction, where reads can see them.
+   */
   #isReplayed = false;
   /**
    * `tookMs`: the duration of the last journal replay. `retryAt`: the store refuses writes until this `performance.now`
@@ -289,7 +295,7 @@ export class SqliteStore implements AuditableStore, Writes {
     try {
       return this.#deletes.fit(range, maxRows);
     } catch {
-      // Leaves the error to the commit, which reads the same rows.
+      // Ignores the error here. The commit that deletes this range reads the same rows, and will report it.
       return { to: range.to, rows: maxRows };
     }
   };
@@ -374,8 +380,8 @@ export class SqliteStore implements AuditableStore, Writes {
     } catch (error) {
       if (!isUnconfirmed(error)) throw error;
       this.#rollBack();
-      // Despite the error, the commit may be in the WAL, where a restart would find it. A dummy transaction overwrites
-      // it.
+      // Despite the error, the commit may be in the WAL, where a restart would find it. So this runs a dummy
+      // transaction, which overwrites the failed commit in the WAL.
       try {
         this.#db.pragma(`user_version = ${SCHEMA}`);
       } catch {

@@ -18,7 +18,10 @@ export interface RowChange {
   readonly after: Row | null;
 }
 
-/** Without the `+ 0`, SQLite replans the statement at each call, and a short read takes five times as long. */
+/**
+ * A LIMIT clause with a parameter. Without the `+ 0`, SQLite replans the statement at each call, and a short read takes
+ * five times as long.
+ */
 export const LIMIT = 'LIMIT ? + 0';
 
 /** The statements for the first page of a table, and for each next page. */
@@ -45,7 +48,10 @@ interface UpdateOfColumns extends Write {
 export interface Update {
   /** The table's name and the names of the changed columns, as one comma-separated list. */
   readonly shape: string;
-  /** The new values, the key, for tasks the end of the id range, and the rows' current version. */
+  /**
+   * The statement's parameters, in this order: the new values, the key, the end of the id range (only for tasks), and
+   * the version that the rows must have.
+   */
   readonly values: readonly Value[];
   /** The number of rows that the statement must change. */
   readonly count: number;
@@ -161,7 +167,8 @@ export class TableRows<T extends Table> {
   }
 
   /**
-   * Inserts the next `ROWS_AT_ONCE` rows with one statement, if all are new. It binds their common values only once.
+   * Inserts the next `ROWS_AT_ONCE` rows with one statement, which binds their common values only once.
+   * @returns false, without writing, unless that many inserts into this table follow
    */
   #insertBulk(changes: readonly RowChange[], at: number): boolean {
     const first = changes[at]!.after as never;

@@ -84,8 +84,8 @@ function faultOf(
       if (hasLaterTransaction && isCommit) laterCommits++;
     } else if (hasCurrentSalt && isStored(computed)) onFrame(frame.getUint32(0), offset + FRAME_HEADER_BYTES, isCommit);
     else bad = number;
-    // A frame with a wrong checksum is torn (damaged), unless it directly follows a commit. After a commit, the frame
-    // may just be left over from an older transaction, because SQLite reuses the WAL file.
+    // A wrong checksum usually means that the frame is torn (damaged). The exception is the frame right after a commit:
+    // SQLite reuses the WAL file, so that frame may just be left over from an older transaction.
     const isTorn = !isStored(computed) && !previous.isCommit;
     previous = { stored: [frame.getUint32(16), frame.getUint32(20)], isCommit, isTorn };
   }

@@ -6,13 +6,13 @@ import { Client, type World } from './client.ts';
 const REVOKED_MS = 5_000;
 /** Each server applies a prefix's new settings, and accepts a new key, within this time after faults have ended. */
 const SETTINGS_MS = 15_000;
-/** A quota that no topic reaches. So the history checker can ignore the calls that set it on a prefix. */
+/** A `maxWaiting` so high that no topic reaches it. So the history checker can ignore the calls that set it. */
 const HUGE_QUOTA = 1_000_000;
 
 /** An actor that works across topics: it manages API keys, configures prefixes, and makes the dashboard's queries. */
 export class Administrator extends Client<World> {
   readonly violations: string[] = [];
-  /** The valid key. Only the next rotation revokes it, so that faults can occur between creation and revocation. */
+  /** The current API key. It stays valid until the next `#rotateKey`, so that faults can occur while it exists. */
   #valid: { readonly id: string; readonly key: string } | null = null;
   /** The keys that were revoked at least `REVOKED_MS` ago. */
   readonly #revoked: string[] = [];
@@ -60,7 +60,8 @@ export class Administrator extends Client<World> {
   /** Checks that all servers list the same keys, and that each accepts a new key. Runs at the end. */
   async checkKey(): Promise<void> {
     const { servers, loop } = this.world;
-    // Compares first, because a new key makes each server reload all keys.
+    // Compares the lists before it creates a key. A new key makes each server reload all keys, which would hide a stale
+    // list.
     const differences = await loop.until(SETTINGS_MS, async () => {
       const lists = await Promise.all(servers.running.map((one) => servers.direct(({ keys }) => keys.listKeys(), one)));
       const states = lists.map(({ keys }) => keys.map(({ id, revokedAt }) => `${id} ${revokedAt}`).join());

@@ -83,7 +83,8 @@ export class Backlog extends Client<World> {
 
   async #stayAway(deployment: Deployment): Promise<void> {
     const { servers } = this.world;
-    // Lets the deletions reach the tables before the freeze, so that `compact` can purge their tombstones.
+    // Waits until the deletions of `run` have reached the tables. Their tombstones then age during the freeze, so that
+    // `compact` can purge them.
     if (this.#frozen !== null) await this.sleep(WRITE_BEHIND_MS);
     await servers.freezeAll(ABSENCE_MS, this.random.chance(0.5));
     deployment.compact?.();

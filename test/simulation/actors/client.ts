@@ -71,7 +71,8 @@ export class Client<W extends ActorWorld = ActorWorld> {
 
   lease(request: Omit<LeaseRequest, 'signal'>) {
     const { scenario } = this.world;
-    // By default, selects only the scenario's topics, so that the call takes no task of `FaultComparer`.
+    // If a request names no topics, restricts it to the scenario's topics. Otherwise it would take tasks from the
+    // private topics of `FaultComparer`.
     const others = scenario.comparesInFaults && {
       topics: [...new Set(topicsOf(scenario).map(([first]) => `${first}*`))],
     };

@@ -14,8 +14,9 @@ const GAP_MS = 5;
  * An actor that makes the same calls on the servers and on the reference queue, and compares the answers. It runs
  * alone, after the faults have ended, and may kill a server between two calls.
  *
- * No deadline, such as the end of a lease, may pass during a call: the reference could not predict the answer. So all
- * durations and waits are multiples of `UNIT_MS`, and all calls together take less than `UNIT_MS`.
+ * The reference cannot predict an answer if a deadline, such as the end of a lease, passes during the call. So
+ * deadlines pass only while the actor waits: all durations and waits are multiples of `UNIT_MS`, and all calls together
+ * take less than one `UNIT_MS`.
  */
 export class Comparer extends Client<World> {
   readonly violations: string[] = [];

@@ -17,11 +17,11 @@ class UnknownState extends Error {}
 /**
  * An actor that compares the servers with the reference queue, while faults and all other actors run.
  *
- * The actor retries a call that the servers refuse, but applies it to the reference only once. If a refused call has
- * changed a task, the two queues differ.
+ * The actor retries a call that the servers refuse, but applies it to the reference only once. So if a refused call has
+ * wrongly changed a task, the comparison fails.
  *
- * The actor restarts with a new topic after a call with an unknown outcome. It also restarts before any task's
- * deadline, because faults delay timers. `comparer.ts` covers the deadlines.
+ * The actor starts over with a new topic after a call with an unknown outcome. It also starts over before any deadline
+ * of a task can pass, because faults make timers late. `comparer.ts` tests deadlines, without faults.
  */
 export class FaultComparer extends Client<World> {
   readonly violations: string[] = [];

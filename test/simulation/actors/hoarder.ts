@@ -35,7 +35,7 @@ export class Hoarder extends Client {
     if (answer.kind === 'ok' && answer.value.length > 0) await this.#forgeReport(random.pick(answer.value).leaseId);
   }
 
-  /** Sends a `settle` call with a forged lease id. Only its random part differs from `realId`. */
+  /** Sends a `settle` call with a forged lease id: a copy of `realId` whose random part is replaced. */
   #forgeReport(realId: string): Promise<unknown> {
     const token = this.random.token();
     const leaseId = token + realId.slice(token.length);

@@ -33,8 +33,8 @@ export class IdleWorker extends Client<World> {
   }
 
   /**
-   * Enqueues the task. With a small `unwrittenBytes`, retries on `store-full` for up to `WOKEN_MS`. The write-behind
-   * buffer may still be full of rows from the faults.
+   * Enqueues the task. If the run has lowered the knob `unwrittenBytes`, the write-behind buffer may still be full
+   * after the faults. The method then retries on `store-full`, for up to `WOKEN_MS`.
    */
   async #enqueue(): Promise<unknown> {
     const { servers, loop, scenario } = this.world;

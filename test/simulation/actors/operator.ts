@@ -88,7 +88,8 @@ export class Operator extends Client {
         return;
       }
       case 'limits': {
-        // Usually changes the prefix. Once a topic has its own limits, the run no longer tests the inherited ones.
+        // Usually sets the limits on the topic's prefix. Limits on the topic itself override those of the prefix, so
+        // from then on the run would no longer test inheritance.
         const prefix = this.world.scenario.prefixes.find(({ name }) => name === prefixOf(topic));
         await this.configure(prefix !== undefined && random.chance(0.8) ? prefix.name : topic, drawLimits(random));
         return;

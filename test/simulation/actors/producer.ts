@@ -61,7 +61,8 @@ export class Producer extends Client {
           key === undefined ? {} : { idempotencyKey: key },
         ),
       );
-      // Records the due times after the call, because a delay starts only when the server processes the call.
+      // Records the due times after the call. A delay starts when the server processes the call, so a time computed
+      // before the call could be too early.
       for (const { input } of batch) this.#noteDue(input);
       if (answer.kind === 'ok') {
         for (const result of answer.value) if (result.id !== null) this.world.enqueued.push({ topic, id: result.id });

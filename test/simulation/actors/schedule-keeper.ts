@@ -4,7 +4,7 @@ import type { PlannedSchedule } from '../scenario.ts';
 import { IDLE_SCHEDULE } from './backlog.ts';
 import { Client, type World } from './client.ts';
 
-/** The name of a schedule that is due each second, but paused. */
+/** The name of a schedule that would fire each second, but is paused. */
 const PAUSED = 'paused';
 
 /**
@@ -15,7 +15,10 @@ export class ScheduleKeeper extends Client<World> {
   readonly violations: string[] = [];
   readonly #plan: PlannedSchedule;
   #version = 0;
-  /** The names of schedules that never fire. They sort first, so a server must read past them after a restart. */
+  /**
+   * The names of schedules that never fire. They sort before the schedule that does fire, so a restarted server must
+   * read past them to find it.
+   */
   readonly #idle = Array.from({ length: this.random.int(0, 8) }, (_, index) => `idle-${index}`);
 
   constructor(plan: PlannedSchedule, world: World) {
@@ -70,7 +73,9 @@ export class ScheduleKeeper extends Client<World> {
     }
   }
 
-  /** Deletes all idle schedules but the first `kept`. On Cassandra, each deletion leaves a placeholder row. */
+  /**
+   * Keeps the first `kept` idle schedules, and deletes the rest. On Cassandra, each deletion leaves a placeholder row.
+   */
   async #deleteIdle(kept: number): Promise<void> {
     for (const name of this.#idle.splice(kept)) await this.world.servers.direct((queue) => queue.deleteSchedule(name));
   }

@@ -13,7 +13,10 @@ const SETTINGS_MS = 5_000;
 const SEEN_MS = 15_000;
 /** A retention longer than any run. No settled task is deleted until `run` shortens the retention. */
 const LONG_RETENTION_MS = 300 * 86_400_000;
-/** A key may hold `share` of the leases that other keys do not hold. So the first key gets 4, and the second 2. */
+/**
+ * The lease quota of both test keys. Of 8 leases, a key may hold half of those that the other key does not hold. So the
+ * first key gets 4, and the second gets 2.
+ */
 const KEY = { share: 0.5, limit: 8 };
 const [HOSTILE, HONEST] = ['aaaaaaaaaaaa', 'bbbbbbbbbbbb'];
 
@@ -60,7 +63,8 @@ export class Tenant extends Client<World> {
     const leaseAll = async (id: string): Promise<number> => {
       const key = { ...KEY, id };
       const before = ack.length;
-      // Leases until the key is refused. An answer may be short, or empty until the server knows the topic's new owner.
+      // Leases until the server refuses the key with `busy`. One call is not enough: it may return only some tasks, or
+      // none while the server does not yet know the topic's new owner.
       await this.#expect("the owner's refusal", true, async (queue) => {
         const tasks = await (queue.onBehalfOf?.(key) ?? queue)
           .lease({ topics: [topic], max: 100, key })
@@ -92,8 +96,9 @@ export class Tenant extends Client<World> {
   /** `order: 'priority'` gives the most urgent task first, whichever server has it. */
   async #leaseByPriority(): Promise<void> {
     await this.#configure({ ordered: false });
-    // Avoids priority 5 if `indexPageTopics` is small. Earlier tasks have left stale index entries at that priority. A
-    // lease reads only a limited number of entries (docs/promises.md), so it could miss a task behind the stale ones.
+    // Avoids priority 5 if the run has lowered `indexPageTopics`. Earlier tasks had that default priority, and have
+    // left stale index entries. A lease call reads only a limited number of entries (docs/promises.md), so it could
+    // miss a task behind the stale ones.
     const isSearchShort = this.world.scenario.knobs.indexPageTopics !== undefined;
     const priorities = [0, 1, 2, 3, 4, 5, 6, 7].filter((priority) => priority !== 5 || !isSearchShort);
     const tasks = this.#topics.map((topic, index) => ({ topic, payload: 5, priority: priorities[index]! }));
@@ -114,7 +119,8 @@ export class Tenant extends Client<World> {
       await this.#expect('the leased tasks', 1, async (queue) => (await queue.lease(request)).length);
     }
     await this.#mayKill();
-    // `endLeases` spares leases that began after the call. The sleep outlasts the difference between two clocks.
+    // `endLeases` spares leases that began after the call. Sleeps for longer than the clock error, so that the leases
+    // above look older than the call on every server's clock.
     await this.sleep(deployment.clockErrorMs + 1);
     await this.#expect('endLeases', undefined, (queue) => queue.endLeases('dead').catch(nullIf('busy')));
     await this.#expect('the remaining leases', 1, async (queue) => (await queue.topic(ALL)).counts.leased);
@@ -155,7 +161,8 @@ export class Tenant extends Client<World> {
     });
     await this.#expect('findTasks', idsOf(dead), async (queue) => {
       const { tasks, isComplete } = await queue.findTasks(request);
-      // An incomplete answer may omit tasks. So the check adds all of `dead`, and fails only on unexpected tasks.
+      // An incomplete answer may omit tasks. Adding `dead` to it fills the gaps, so only an unexpected task fails the
+      // check.
       return isComplete ? idsOf(tasks) : [...new Set(idsOf([...tasks, ...dead]))];
     });
     await this.#expect(

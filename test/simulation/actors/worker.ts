@@ -34,14 +34,15 @@ export class Worker extends Client {
             : [`${random.pick(topics).name[0]}*`];
     const max = random.pick([1, 1, 1, 3, 10]) * batchFactor;
     const waitMs = random.pick([0, 50, 500, 3000]);
-    // A call that only prefetches must not wait. Calm runs make no such call, because it may skip ready tasks.
+    // `ahead` is the number of tasks to prefetch. With `ahead === max`, a call only prefetches, and may skip ready
+    // tasks. The server refuses such a call if it waits, and the checks of a calm run would report the skipped tasks.
     const maxAhead = waitMs > 0 || profile === 'calm' ? max - 1 : max;
     return {
       ...(names === undefined ? {} : { topics: names }),
       max,
       waitMs,
       ...(random.chance(0.2) ? { ahead: random.int(0, maxAhead) } : {}),
-      // The HTTP server sends a lease with `precedesWait` before each long poll.
+      // Imitates the HTTP server, which makes a lease call with `precedesWait` before each long poll.
       ...(waitMs === 0 && random.chance(0.3) ? { precedesWait: true } : {}),
       ...(random.chance(0.15) ? { maxPerTopic: random.int(1, 2) } : {}),
       ...(random.chance(0.1) ? { priorities: [random.int(0, 9), random.int(0, 9), 5] } : {}),
@@ -119,7 +120,8 @@ export class Worker extends Client {
         });
         return this.#settleWithRetry(ack);
       case 'drained':
-        // If the ack below succeeds, the task was unsettled during this call. `drained` must then have been false.
+        // Calls `drained` while the worker holds the task. If the ack below succeeds, the history checker knows that
+        // the task was still unsettled, and that `drained` had to return false.
         await this.drained(tasks[0]!.topic, 0);
         return this.#settleWithRetry(ack);
       case 'progress':
@@ -169,7 +171,8 @@ export class Squatter extends Worker {
         await this.pause(50);
         continue;
       }
-      // `SQUATS_MS` ignores `timeScale`, because hours of extensions would take too many simulation steps.
+      // Holds the task for up to `SQUATS_MS`. That time is not multiplied by `timeScale`, because hours of extensions
+      // would take too many simulation steps.
       for (let until = this.world.loop.now + SQUATS_MS; this.world.loop.now < until && !this.world.quiet;) {
         await this.sleep(squatEveryMs);
         const extended = await this.settle({ extend: [{ leaseId: task.leaseId, leaseMs }] });

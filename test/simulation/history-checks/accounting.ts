@@ -96,9 +96,10 @@ const wasReplaced = (facts: Facts, task: TaskFacts): boolean =>
   );
 
 /**
- * The attempt number never exceeds `maxAttempts`. Each delivery raises it by one, unless the previous lease was
- * released or recalled (`mayBeRecalled`). With faults, it may rise by more. A task that may have been redriven gets
- * only the first check.
+ * Checks two rules for attempt numbers:
+ * - The number never exceeds `maxAttempts`.
+ * - Each delivery raises it by one, unless the previous lease was released or recalled (`mayBeRecalled`). With faults,
+ * it may rise by more. This rule skips tasks that may have been redriven.
  */
 export function attemptsCount(facts: Facts): readonly string[] {
   const violations: string[] = [];
@@ -131,8 +132,9 @@ export function attemptsCount(facts: Facts): readonly string[] {
 }
 
 /**
- * `drained` must not return true if some task stayed unsettled from the start of the call to its end. After the final
- * drain, it must not return false if the next listing of the topic shows only settled tasks.
+ * Checks the answers of `drained`:
+ * - It must not return true if some task stayed unsettled throughout the call.
+ * - After the final drain, it must not return false if the topic's next listing shows only settled tasks.
  */
 export function drainedIsDrained(facts: Facts): readonly string[] {
   return facts.calls('drained').flatMap((call) => {
@@ -140,7 +142,7 @@ export function drainedIsDrained(facts: Facts): readonly string[] {
     const { topic } = call.args;
     if (!call.answer.value) {
       const isEmpty = listedAfter(facts, call)?.every((state) => !UNSETTLED.has(state));
-      // `quietFrom` is the start of the final drain, which goes on for as long as lease calls follow.
+      // The final drain is over if no lease call follows this call. `quietFrom` marks only the start of the drain.
       const isFinal = facts.calls('lease').every(({ began }) => began.at < call.began.at);
       if (call.began.at < facts.history.quietFrom || !isFinal || !isEmpty) return [];
       return [`drained: ${name(call)} returned false for ${topic}, though all its tasks were settled`];
@@ -156,7 +158,8 @@ export function drainedIsDrained(facts: Facts): readonly string[] {
 function wasUnsettled(facts: Facts, { topic, attempts, deliveries }: TaskFacts, call: Call<'drained'>): boolean {
   const proofs = [...attempts, ...deliveries];
   if (!proofs.some((proof) => proof.call.ended!.at < call.began.at)) return false;
-  // A redrive revives a dead letter. A failed redrive may still take effect later.
+  // Finds the redrives that may have taken effect after `call` began. Even a failed redrive may take effect later. A
+  // redrive revives a dead letter, so a later lease does not prove that the task was unsettled during `call`.
   const redrives = facts
     .calls('redrive')
     .filter(({ args, answer, ended }) => args.topic === topic && (answer?.kind !== 'ok' || ended!.at > call.began.at));
@@ -166,7 +169,7 @@ function wasUnsettled(facts: Facts, { topic, attempts, deliveries }: TaskFacts, 
   );
 }
 
-/** Whether a lease certainly began after a call had ended, or was still valid then. */
+/** Whether the task was certainly leased at the end of `call`, or later. */
 function wasLeasedAfter(facts: Facts, delivery: Delivery, call: Call<'drained'>): boolean {
   const { at, clock } = call.ended!;
   if (delivery.call.began.at > at || delivery.claimedAt > clock + facts.history.clockErrorMs) return true;
@@ -177,7 +180,9 @@ function wasLeasedAfter(facts: Facts, delivery: Delivery, call: Call<'drained'>)
   return late.some(({ kind, ending }) => !ending || (kind === 'ack' && !mayBeAcked));
 }
 
-/** The states in the first full listing of a topic after a call. Null: there is no such listing, or it has failed. */
+/**
+ * Returns the task states from the topic's first full listing after `call`. Null if that listing is absent or failed.
+ */
 function listedAfter(facts: Facts, call: Call<'drained' | 'counts'>): readonly TaskState[] | null {
   const list = facts
     .calls('list')
@@ -186,8 +191,8 @@ function listedAfter(facts: Facts, call: Call<'drained' | 'counts'>): readonly T
 }
 
 /**
- * After the final drain, a topic's counts must match its listing: as many dead letters, and no more unsettled tasks. An
- * unsettled task in the listing is a violation too, but loss.ts reports it.
+ * Compares a topic's counts with its listing, after the final drain. The numbers of dead letters must be equal. The
+ * count of unsettled tasks must not exceed the listed number. loss.ts reports any unsettled task in the listing.
  */
 export function finalCounts(facts: Facts): readonly string[] {
   return facts.calls('counts').flatMap((call) => {

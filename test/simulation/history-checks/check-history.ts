@@ -42,7 +42,7 @@ const RULES: readonly ((facts: Facts) => readonly string[])[] = [
 ];
 
 export function checkHistory(history: History): readonly string[] {
-  // The rules need the settings of each delivered task's topic.
+  // Reports a task from an unknown topic first, because the rules would crash without that topic's settings.
   for (const call of history.calls) {
     if (call.kind !== 'lease' || call.answer?.kind !== 'ok') continue;
     const stray = call.answer.value.find(({ topic }) => !history.settings.has(topic));

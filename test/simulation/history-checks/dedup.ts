@@ -1,6 +1,7 @@
 /**
- * Q6: a topic has at most one task per message id. The id is free again one dedup window after the task settles.
- * `again` skips that window, and `debounce` allows a second task while the first runs.
+ * Q6: a topic has at most one task per message id. The id is free again one dedup window after the task settles. With
+ * `onDuplicate: 'again'`, it is free as soon as the task settles. With `'debounce'`, a second task may wait while the
+ * first runs.
  */
 import type { Call } from '../history.ts';
 import {
@@ -103,11 +104,14 @@ function unsettledUntil(facts: Facts, task: TaskFacts): number {
   return Math.max(0, ...times);
 }
 
-/** The start of the first call that may have settled the task, directly or through a later expiry. */
+/**
+ * Returns the start of the first call that may have caused the task to settle. The cause can be direct, as with an ack,
+ * or indirect, as with an enqueue that sets a time to live.
+ */
 function firstCauseAt(facts: Facts, task: TaskFacts): number {
   const times: number[] = task.cancels.map(({ began }) => began.at);
   for (const call of facts.calls('purge')) if (call.args.topic === task.topic) times.push(call.began.at);
-  // An unanswered enqueue has no task id, so find it by the token in the delivered payload.
+  // Finds the task's enqueues by the token in its payload. `task.attempts` lacks those that got no answer.
   const delivered = task.deliveries.flatMap(({ task: { payload } }) => facts.byToken.get(tokenOf(payload) ?? -1) ?? []);
   for (const { sent, call } of [...task.attempts, ...delivered, ...unansweredWrites(facts, task)]) {
     if (sent.input.ttlMs !== undefined) times.push(call.began.at);
@@ -124,15 +128,18 @@ function firstCauseAt(facts: Facts, task: TaskFacts): number {
     for (const call of facts.calls('lease'))
       if (call.answer?.kind !== 'ok' || mayBeIncomplete(call)) times.push(call.began.at);
   }
-  // Adds the expiry of the last lease, if that expiry made the task a dead letter. The loop above misses a lease whose
-  // answer was lost between two servers, because the worker's call can still succeed.
+  // If the task became a dead letter because its last lease expired, adds the time of that expiry. The loop above can
+  // miss that lease: if its answer was lost between two servers, the worker's call may still have succeeded.
   const lastAttempt = task.seen.find(({ info }) => info?.state === 'dead')?.info?.attempts.at(-1);
   if (!facts.history.calm && facts.history.servers > 1 && lastAttempt?.outcome === 'lapsed')
     times.push(lastAttempt.endedAt! - facts.history.epoch - facts.history.clockErrorMs);
   return Math.min(Number.POSITIVE_INFINITY, ...times);
 }
 
-/** True if the call took so long that another server's part of the answer may be lost. */
+/**
+ * True if the call took so long that its server may have given up on a peer. Tasks that the peer has leased are then
+ * missing from the answer.
+ */
 const mayBeIncomplete = ({ args, began, ended }: Call<'lease'>): boolean =>
   ended!.at - began.at > (args.waitMs ?? 0) + FORWARD_TIMEOUT_MS;
 

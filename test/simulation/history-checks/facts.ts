@@ -10,8 +10,8 @@ export type SettleKind = (typeof SETTLE_KINDS)[number];
 const ENDING: ReadonlySet<SettleKind> = new Set(['ack', 'nack', 'release']);
 
 /**
- * One task of one enqueue call. Each retry of `enqueue` is a new attempt. All tries of one `enqueueMany` count as one
- * (see `perTopicCalls`).
+ * One task of one enqueue call. Each retry of `enqueue` is a new attempt. In contrast, an `enqueueMany` and its retries
+ * count as a single attempt (see `perTopicCalls`).
  */
 export interface EnqueueAttempt {
   readonly call: Call<'enqueue'>;
@@ -199,8 +199,8 @@ export class Facts {
   }
 
   /**
-   * Whether a server may have forwarded this call again after the task's retention. The owner may refuse that retry,
-   * although the first try may have succeeded.
+   * Whether a server may have forwarded this call a second time, after the task's retention had passed. The owner may
+   * have deleted the task by then, and so refuse the retry although the first try succeeded.
    */
   #isLateRepetition(call: Call<'settle'>, topic: string): boolean {
     return mayBeRepeated(this, call) && call.ended!.at - call.began.at >= this.settings(topic).retentionMs;
@@ -220,7 +220,7 @@ export class Facts {
   }
 }
 
-/** The latest possible end of a lease, by the server's clock. Extensions with unknown outcomes count. */
+/** The latest possible end of a lease, by the server's clock. Assumes that each unanswered extension has succeeded. */
 export function latestExpiry(delivery: Delivery): number {
   let until = delivery.task.leaseUntil;
   for (const { kind, ok, until: extended } of delivery.settlements) {
@@ -245,8 +245,8 @@ export const wasAborted = (facts: Facts, id: string): boolean =>
   facts.calls('endAttempt').some(({ args }) => args.id === id);
 
 /**
- * True if the server may have recalled the lease, that is, ended it early. An operator can do that with `endAttempt`.
- * An ordered topic does it when an earlier task of the same lease call returns to the queue.
+ * True if the server may have recalled the lease, that is, ended it early. That happens when an operator calls
+ * `endAttempt`. In an ordered topic, it also happens when an earlier task of the same lease call returns to the queue.
  */
 export const mayBeRecalled = (facts: Facts, { topic, call, task }: Delivery): boolean =>
   (facts.settings(topic).ordered && (call.args.maxPerTopic ?? 1) > 1) || wasAborted(facts, task.id);
@@ -262,8 +262,8 @@ export const wasLeasedUnseen = (
   );
 
 /**
- * Whether a server may have forwarded this call twice, because the owner's first answer was lost. A repeated enqueue
- * reports the call's own tasks as duplicates.
+ * Whether a server may have forwarded this call twice, because the owner's first answer was lost. For an enqueue, the
+ * second answer then reports the tasks as duplicates, although this very call created them.
  */
 export const mayBeRepeated = ({ history }: Facts, call: Call<'enqueue'> | Call<'settle'>): boolean =>
   (history.unansweredRpcs ?? []).some(
@@ -272,8 +272,8 @@ export const mayBeRepeated = ({ history }: Facts, call: Call<'enqueue'> | Call<'
   );
 
 /**
- * Whether a refused settlement may still have ended a lease before the next delivery. A server may forward it twice:
- * the first try succeeds, the task is leased again, and the second try is refused.
+ * Whether a settlement may have ended `lease` before the delivery `next`, even if the worker got a refusal. A server
+ * may forward a settlement twice: the first try succeeds, the task is leased again, and the second try is refused.
  */
 export const mayHaveEnded = (
   facts: Facts,
@@ -285,7 +285,7 @@ export const mayHaveEnded = (
     ({ kind, call }) => by.includes(kind) && call.began.at < next.call.ended!.at && mayBeRepeated(facts, call),
   );
 
-/** True if an enqueue replaces the waiting task with its message id. */
+/** True if the task was sent with an option to replace a waiting task that has the same message id. */
 export const replaces = ({ input }: SentTask): boolean =>
   input.onDuplicate === 'replace' || input.onDuplicate === 'debounce';
 
@@ -332,7 +332,10 @@ export const inOrder = ({ history }: Facts, deliveries: readonly Delivery[]): re
 export const isOrderUnknown = ({ history }: Facts, earlier: Delivery, later: Delivery): boolean =>
   history.clockErrorMs > 0 && later.call.began.at <= earlier.call.ended!.at;
 
-/** Whether a call on a whole topic may have changed a task. It has not if it succeeded before the task's enqueue began. */
+/**
+ * Whether a purge or redrive may have changed a task. A call on the task's topic is ruled out only if it succeeded
+ * before the task's enqueue began.
+ */
 export function mayHaveReached({ args, answer, ended }: Call<'purge' | 'redrive'>, task: TaskFacts): boolean {
   const accepted = task.attempts.find(({ outcome }) => outcome === 'accepted');
   const isEarlier = answer?.kind === 'ok' && accepted !== undefined && ended!.at < accepted.call.began.at;

@@ -9,8 +9,8 @@ import { type ReadyInterval, readyIntervals, steadyTopics } from './readiness.ts
 /** The time that the scheduler may take to notice a ready task. */
 const KNOWN_AFTER_MS = 1_000;
 /**
- * `noStarvation` counts skipped turns only after a task has been ready this long. With `KNOWN_AFTER_MS` it would check
- * almost nothing, because few tasks wait a whole second.
+ * How long a task must be ready before `noStarvation` counts the lease calls that skip it. With `KNOWN_AFTER_MS`, the
+ * rule would check almost nothing, because few tasks wait a whole second.
  */
 const KNOWN_WHEN_CALM_MS = 150;
 
@@ -42,7 +42,10 @@ export function highestFirst(facts: Facts): readonly string[] {
   return violations;
 }
 
-/** Q8: a topic with a ready task is skipped for at most one round of the other topics per server (`maxSkips`). */
+/**
+ * Q8: while a topic has a ready task, at most `maxSkips` round-robin lease calls in a row serve only other topics.
+ * `maxSkips` allows about one round over all topics for each server.
+ */
 export function noStarvation(facts: Facts): readonly string[] {
   if (!facts.history.calm) return [];
   // In one round over all topics, each topic gets as many turns as its weight.
@@ -82,15 +85,15 @@ const isRoundRobin = ({ args }: Call<'lease'>): boolean =>
   args.topics === undefined && args.priorities === undefined && args.order !== 'priority';
 
 /**
- * Q5: a lease call returns empty only if no matching task was ready for `KNOWN_AFTER_MS`. readiness.ts allows extra
- * time after a delay or an expired lease.
+ * Q5: a lease call must not return empty if a matching task has been ready for `KNOWN_AFTER_MS`. After a delay or an
+ * expired lease, readiness.ts allows extra time before it counts the task as ready.
  */
 export function noMissedTasks(facts: Facts): readonly string[] {
   if (!facts.history.calm) return [];
   const ready = readyIntervals(facts);
   return facts.calls('lease').flatMap((call) => {
     if (call.answer?.kind !== 'ok' || call.answer.value.length > 0) return [];
-    // Skips the hoarder. Once its key holds its share of the leases (Q10), it may get nothing despite ready tasks.
+    // Skips the `Hoarder` actor. Its API key fills its lease quota (Q10), and then gets nothing despite ready tasks.
     if (call.actor === 'hoarder') return [];
     const ended = call.ended!;
     const lastSecond = { began: { ...ended, at: ended.at - KNOWN_AFTER_MS }, ended };

@@ -41,8 +41,8 @@ function mayBeOver(facts: Facts, earlier: Delivery, later: Delivery): boolean {
 }
 
 /**
- * The server must refuse a stale lease: its task was leased again, settled or cancelled. Only the retry of an earlier
- * ack, nack or release may still succeed.
+ * The server must refuse a stale lease, that is, one whose task has since been leased again, settled or cancelled. Only
+ * the retry of an earlier ack, nack or release may still succeed.
  */
 export function fenced(facts: Facts): readonly string[] {
   const violations: string[] = [];
@@ -96,7 +96,10 @@ export function forgedIsRefused(facts: Facts): readonly string[] {
   });
 }
 
-/** Whether `later` certainly came after `earlier`. If clocks may differ, their calls must not overlap. */
+/**
+ * Whether `later` certainly came after `earlier`. If clocks may differ, that is certain only if the call of `later`
+ * began after the call of `earlier` had ended.
+ */
 const cameAfter = ({ history }: Facts, later: Delivery, earlier: Delivery): boolean =>
   history.clockErrorMs > 0 ? later.call.began.at > earlier.call.ended!.at : later.claimedAt > earlier.claimedAt;
 

@@ -19,7 +19,10 @@ import {
 /** A limit that a topic can override. A pause is different: it holds if the topic or any of its prefixes is paused. */
 type InheritedLimit = Exclude<Limit, 'paused'>;
 
-/** Returns all values that a limit may have had between two simulation times: the topic's own, or else its prefix's. */
+/**
+ * Returns all values that a limit may have had between two simulation times. The topic's own value applies if it has
+ * one, and otherwise the value of its prefix.
+ */
 function valuesOf<K extends InheritedLimit>(
   facts: Facts,
   topic: string,
@@ -32,8 +35,9 @@ function valuesOf<K extends InheritedLimit>(
 }
 
 /**
- * Returns all values that the topic itself may have set between two simulation times. Undefined: it has set none.
- * @param prefix asks for the values of this prefix of the topic instead
+ * Returns all values that a limit may have had between two simulation times, without inheritance. The entry `undefined`
+ * stands for a limit that was not set.
+ * @param prefix if given, reads the settings of this prefix instead of the topic's
  */
 function ownValuesOf<K extends Limit>(
   facts: Facts,
@@ -45,8 +49,8 @@ function ownValuesOf<K extends Limit>(
 ): readonly (TopicSettings[K] | undefined)[] {
   const initial = prefix === undefined ? facts.settings(topic)[key] : null;
   let values: (TopicSettings[K] | undefined)[] = [initial ?? undefined];
-  // The values of the `configure` calls so far. A call takes effect at any moment up to `until`. So of two calls that
-  // overlap, either can be applied last, and both values are possible.
+  // The value of each `configure` call so far, and the latest time at which that call can take effect (`until`). If two
+  // calls overlap, either can be applied last, so both values are possible.
   const pending: { readonly value: TopicSettings[K]; readonly until: number }[] = [];
   for (const call of facts.calls('configure')) {
     const { patch } = call.args;
@@ -64,8 +68,8 @@ function ownValuesOf<K extends Limit>(
 const SET_LATE_MS = 30_000;
 
 /**
- * Returns the loosest of the possible limits, because the history proves no stricter one. Null if the limit may have
- * been unset.
+ * Returns the loosest of the values that a limit may have had. The history does not show which value applied, so a
+ * check can enforce only the loosest. Returns null if the limit may have been unset.
  */
 function loosest(values: readonly (number | null)[], looser: (a: number, b: number) => number): number | null {
   let least: number | null = null;
@@ -130,21 +134,21 @@ const isEverSet = (facts: Facts, topic: string, key: Limit): boolean =>
 /** The maximum drift of a clock, as a fraction of elapsed time. */
 const MAX_DRIFT = 0.01;
 
-/** The server whose clock has timed a delivery. A lease token begins with the lease id. */
+/** The server that granted a delivery's lease. `task.leaseId` is a token; its part before the dot is the lease id. */
 const ownerOf = ({ history }: Facts, { task, call }: Delivery): number =>
   history.grantedBy?.get(task.leaseId.split('.')[0]!) ?? call.server;
 
 /**
- * Returns an upper bound on the monotonic time from an earlier delivery, or from its settlement, to a later delivery.
- * Null if clocks may differ, and the topic has moved to another server in between.
+ * Returns an upper bound on the monotonic time from `earlier` to `delivery`. If `settled` is given, measures from that
+ * call instead. Returns null if clocks may differ and two different servers granted the two leases.
  */
 function maxElapsed(facts: Facts, earlier: Delivery, delivery: Delivery, settled?: AnyCall): number | null {
   const at = settled?.began.clock ?? earlier.claimedAt;
   // Add a millisecond, because the API rounds times to whole milliseconds.
   if (facts.history.clockErrorMs === 0) return delivery.claimedAt - at + 1;
   if (ownerOf(facts, earlier) !== ownerOf(facts, delivery)) return null;
-  // With clock skew, either event may have come first. So the bound runs from the earlier start of the two calls to
-  // their later end.
+  // The deliveries were sorted by an unreliable clock, so either call may have come first. The bound therefore spans
+  // both calls, from the first start to the last end.
   const calls = [settled ?? earlier.call, delivery.call];
   const spanMs = Math.max(...calls.map(({ ended }) => ended!.at)) - Math.min(...calls.map(({ began }) => began.at));
   return spanMs * (1 + MAX_DRIFT);
@@ -217,7 +221,7 @@ function rates(facts: Facts, topic: string, deliveries: readonly Delivery[]): re
   return [];
 }
 
-/** Returns the deliveries that a call certainly ended, each with that call. */
+/** Returns the deliveries that started a cooldown, each with the `settle` call that certainly ended its lease. */
 const settlementsOf = (facts: Facts, deliveries: readonly Delivery[]) =>
   deliveries.flatMap((delivery) => {
     // Only the first ack, nack or release starts a cooldown. Skips the lease if that call has an unknown outcome.

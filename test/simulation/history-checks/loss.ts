@@ -93,7 +93,8 @@ function mayHave(facts: Facts, attempt: EnqueueAttempt, id: string): boolean {
 /** Each task that was delivered, or whose enqueue was confirmed, ends in a settled state that the history explains. */
 export function nothingLost(facts: Facts): readonly string[] {
   const violations: string[] = [];
-  // Uses the highest clock reading so far. A server may have deleted tasks before a restart set its clock back.
+  // Finds the highest clock reading up to each call. A server may have deleted a task on time before a restart set its
+  // clock back. By the call's own, lower reading, that deletion would seem too early.
   let highest = 0;
   const highestClocks = new Map<number, number>();
   for (const { n, began } of facts.history.calls) {
@@ -131,8 +132,10 @@ export function nothingLost(facts: Facts): readonly string[] {
 }
 
 /**
- * A task may be missing only if its time to live, or its retention after an ack, may have passed. A cancel that was not
- * refused excuses it too. So does a purge, even a failed one, because a purge works in several commits.
+ * Returns a violation for a missing task, or null if one of these reasons explains its absence:
+ * - Its time to live, or its retention after an ack, may have passed.
+ * - A cancel may have succeeded.
+ * - A purge may have reached it. Even a failed purge counts, because a purge works in several commits.
  */
 function unexplainedAbsence(facts: Facts, task: TaskFacts, clock: number): string | null {
   if (task.seen.some(({ info }) => info?.state === 'dead'))
@@ -152,8 +155,8 @@ function unexplainedAbsence(facts: Facts, task: TaskFacts, clock: number): strin
 }
 
 /**
- * Describes why the history cannot explain a task's final state.
- * @param at the time of the read; later acks are ignored
+ * Returns a violation if the history does not explain a task's final state, and otherwise null.
+ * @param at the time at which the state was read; later acks are ignored
  */
 function unexplainedState(facts: Facts, task: TaskFacts, info: TaskInfo, at: number): string | null {
   if (!SETTLED.has(info.state)) return `it is still ${info.state}`;
@@ -200,7 +203,10 @@ function earliestExpiry(facts: Facts, { payload }: TaskInfo): number {
 const wasAcceptedBefore = ({ attempts }: TaskFacts, later: AnyCall): boolean =>
   attempts.some(({ outcome, call }) => outcome === 'accepted' && isBefore(call, later));
 
-/** Whether a purge may have cancelled the task. Compares clocks only if the calls do not show which came first. */
+/**
+ * Whether a purge may have cancelled the task. If the order of the purge and the enqueue is unknown, compares the end
+ * of the purge with the task's `enqueuedAt`.
+ */
 const wasPurged = (facts: Facts, task: TaskFacts, info: TaskInfo): boolean =>
   facts
     .calls('purge')

@@ -16,8 +16,8 @@ const CHOSEN_BEFORE_MS = 250;
 const STALLED_BACK_MS = 2_000;
 
 /**
- * Returns the topics that are not ordered, and had no `configure`, purge or redrive after the setup. A `configure` call
- * that only unpauses does not count.
+ * Returns the steady topics: those that are unordered, and had no `configure`, purge or redrive after the setup. A
+ * topic stays steady if a `configure` call only unpauses it.
  */
 export function steadyTopics(facts: Facts): ReadonlySet<string> {
   const steady = new Set<string>();
@@ -32,7 +32,7 @@ export function steadyTopics(facts: Facts): ReadonlySet<string> {
   return steady;
 }
 
-/** Returns the steady topics that have neither a limit nor a pause. */
+/** Returns those of `steadyTopics` that have neither a limit nor a pause. */
 export function unrestrictedTopics(facts: Facts): ReadonlySet<string> {
   const isRestricted = (topic: string): boolean => {
     const { maxInFlight, minIntervalMs, cooldownMs, rate, paused, blockedUntil } = facts.settings(topic);

@@ -8,8 +8,9 @@ import { type Facts, name } from './facts.ts';
 const FIRED_MS = 1_000;
 
 /**
- * Checks that the schedule created exactly one task for each firing time up to the last `schedule` call, and at most
- * one for each later time. Outages excuse no missed firing, because `catchUpMs` is longer than any of them.
+ * Checks that the schedule never created two tasks for one firing time. Up to the `firedUpTo` that a `schedule` call
+ * reports, it must also have missed no firing time. That holds despite outages, because `catchUpMs` is longer than any
+ * outage.
  */
 export function firedOnce(facts: Facts): readonly string[] {
   const { schedule } = facts.history;

@@ -16,8 +16,8 @@ export class CommitChecker {
   /** The number of ready or leased rows of each task, by uid. Q2 allows at most one. */
   readonly #live = new Map<string, number>();
   /**
-   * The number of leases that `HOARDER_KEY` holds in each topic. The key's quota applies per server, but a server may
-   * exceed it by inheriting leases in a failover. So the checker applies the quota to each topic instead.
+   * The number of leases that `HOARDER_KEY` holds in each topic. The key's quota is per server, but the checker can
+   * enforce it only per topic. A server may rightly exceed the quota when a failover gives it topics with leases.
    */
   readonly #hoarded = new Map<string, number>();
   readonly #done = new Set<string>();

@@ -78,7 +78,8 @@ async function tasksOf(queue: Queue, topic: string): Promise<readonly (readonly 
   // Look up each task by id as well: that call reads the cache, whereas the listing reads the store.
   const lookUp = (id: string) => queue.task(topic, id).catch(codeOf);
   const answers = new Map(await Promise.all(tasks.map(async ({ id }) => [id, await lookUp(id)] as const)));
-  // So many calls at once can overload a server with tiny budgets. A single call must succeed.
+  // Repeats each lookup that got `busy`, one at a time. The concurrent lookups above can overload a server with tiny
+  // budgets, but a single lookup must succeed.
   for (const [id, answer] of answers) if (answer === 'busy') answers.set(id, await lookUp(id));
   return [...answers];
 }

@@ -1,7 +1,9 @@
 /**
- * Checks the lease grace: no lease runs out within `LEASE_GRACE_MS` after its shard has moved, unless it is overdue
- * by `ABANDONED_MS`. The move and the end are read from the new owner's clock, which never goes back. So the check needs
- * no tolerance.
+ * Checks the lease grace: a new owner must let no lease run out within `LEASE_GRACE_MS` after the shard's move. Leases
+ * that are overdue by `ABANDONED_MS` are exempt.
+ *
+ * The check needs no tolerance for clock errors. It takes the times of the move and of the lease's end from the new
+ * owner's clock, which never goes back.
  */
 import { parseHistory } from '../../../src/core/attempt-history.ts';
 import type { Change } from '../../../src/storage/store.ts';

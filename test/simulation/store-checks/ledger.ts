@@ -1,7 +1,6 @@
 /**
- * The ledger is the reference model of a keyspace: the rows that the journals have made durable. It applies each record
- * at the moment when the database does. So it knows what the wide tables must hold in the end, whichever server writes
- * them.
+ * The ledger tracks the rows that the servers' journals have made durable. It applies each journal record at the moment
+ * when the database stores it. So it knows what Cassandra's tables must hold in the end, whichever server writes them.
  */
 import { isDeepStrictEqual } from 'node:util';
 import {
@@ -22,13 +21,14 @@ import type { CommitChecker } from './commit-checker.ts';
 import { isLive } from './rows.ts';
 
 /**
- * The shortest retention in the simulator. If a journal stalls for about this long, its next record can both settle a
- * task and delete it. That looks like the deletion of a live task, so `follow` tolerates it shortly after a stall.
+ * The shortest retention in the simulator. If a journal stalls for about this long, one record can both settle a task
+ * and delete it. The ledger sees only the deletion, as if a live task were lost. So `follow` allows such a deletion
+ * shortly after a stall.
  */
 const RETENTION_MS = 300_000;
 /**
- * A gap longer than this between two writes of a journal is a stall. The value is the length of the shortest
- * suspension, because several suspensions in a row can add up to `RETENTION_MS`.
+ * A gap longer than this between two writes of a journal counts as a stall. The value is the nemesis's shortest
+ * suspension. It is below `RETENTION_MS`, because several short suspensions in a row can add up to a whole retention.
  */
 const STALL_MS = 100_000;
 const ALL = Number.POSITIVE_INFINITY;
@@ -52,7 +52,7 @@ export class Ledger {
   readonly #times = new Map<string, number>();
   /** The names of all large content that a durable row has referred to. */
   readonly #committedChunks = new Set<string>();
-  /** The time of each journal's last write. `stalledAt` is the end of its last gap of over `STALL_MS`. */
+  /** For each journal, the time of its last write, and the end of its last stall (a gap of over `STALL_MS`). */
   readonly #journals = new Map<string, { readonly writtenAt: number; readonly stalledAt: number }>();
 
   /** @param onMoved runs when a shard gets another owner */
@@ -85,7 +85,7 @@ export class Ledger {
     // Keeps one write per row. A record may delete a row twice: once for itself, and once for its chunks.
     const rows = [...new Map(changing.map((write) => [nameOf(write.table, write.cells), write])).values()];
     for (const { cells } of rows) for (const name of chunkNames(cells)) this.#committedChunks.add(name);
-    // Sorts the task rows by id for `OrderChecker`, because the record has grouped them by their columns.
+    // Sorts the task rows by id, because `OrderChecker` needs that order. The record lists them grouped by columns.
     const idOf = ({ table, cells }: RowWrite): number => (table === 'task' ? (cells.id as number) : -1);
     const changes = rows.sort((a, b) => idOf(a) - idOf(b)).flatMap((write) => this.#changeOf(write));
     this.tables.apply(changes);
@@ -155,8 +155,8 @@ export class Ledger {
     if (time <= (this.#times.get(name) ?? 0)) this.#checker.report(`Q1: a write of ${name} is not newer than the last`);
     this.#times.set(name, time);
     if (kind === 'gone') return before === null ? [] : [{ table, before, after: null } as Change];
-    // Merges the write into the old row, except in tables whose rows expire. There, Cassandra may have dropped the old
-    // row already, so the write itself must carry all non-null columns.
+    // Merges the write into the old row. In a table whose rows expire, starts from an empty row instead: Cassandra may
+    // have dropped the old row, so the write itself must carry all non-null columns.
     const after = { ...pick(table, expires(table) ? {} : ((before ?? {}) as Cells)), ...cells };
     if ((table === 'task' || table === 'checkpoint') && (after.version as number) <= (before?.version ?? 0)) {
       this.#checker.report(`Q2: a server changed ${name} from an outdated copy`);

@@ -1,6 +1,6 @@
 /**
- * Checks the commits of ordered topics. A task may be leased only after all earlier tasks are settled, or in the same
- * lease. If a task returns to the queue, the later tasks of its lease must return too.
+ * Checks the commits of ordered topics. A task may be leased only if each earlier task is settled, or is leased
+ * together with it. If a task returns to the queue, the later tasks that were leased with it must return too.
  *
  * The checker derives the order from the rows: a new row goes last, and a redriven dead letter goes first.
  */

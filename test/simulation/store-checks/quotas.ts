@@ -25,7 +25,10 @@ export function exceededQuotas(tables: MemoryTables, { topics }: Scenario): read
 const sizeOf = ({ payload, metadata, messageId }: TaskRow): number =>
   TASK_BYTES + storedBytes(payload) + storedBytes(metadata) + Buffer.byteLength(messageId ?? '');
 
-/** A lower bound of a value's size. Cassandra stores bytes as `=BASE64`, and a large value as `@NAME` of its chunks. */
+/**
+ * Returns a lower bound of a stored value's size. On Cassandra, binary data is stored as `=BASE64`, and is decoded
+ * here. A large value is stored as `@NAME`, a reference to its chunks, and counts as 0.
+ */
 function storedBytes(value: Content | null): number {
   if (typeof value !== 'string' || !/^[=@]/.test(value)) return contentBytes(value);
   return value.startsWith('=') ? Buffer.from(value.slice(1), 'base64').length : 0;

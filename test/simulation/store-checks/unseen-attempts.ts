@@ -1,7 +1,7 @@
 /**
- * An unseen attempt is a lease that expired without ever reaching a worker. It costs the task an attempt. That is a
- * violation, unless a fault hit the owner or the path to the worker. Faults of uninvolved servers are no excuse, and
- * neither is a graceful stop, unless the lease's answer was lost too.
+ * An unseen attempt is a lease that expired without ever reaching a worker. It costs the task an attempt, so it is a
+ * violation unless a fault explains it. Only a fault of the owner, or on the path to the worker, counts. A graceful
+ * stop counts only if the answer with the lease was also lost between two servers.
  */
 import type { Change } from '../../../src/storage/store.ts';
 import type { TaskRow } from '../../../src/storage/tables.ts';
@@ -80,13 +80,14 @@ export class UnseenAttempts {
       Math.min(durableAt, row.leasedAt! - epoch) - AFTERMATH_MS,
       Math.max(durableAt, row.leaseUntil! - epoch) + AFTERMATH_MS,
     ];
-    // After a lost answer, the two servers release its tasks together. That fails if either of them stops meanwhile.
+    // A graceful stop explains the lease only after a lost answer. The owner and the forwarding server must then
+    // cooperate to release the tasks, which fails if either of them stops.
     const endings: FaultTarget[] = owner.faultPeriods.during(from, to, ['lost answer'])
       ? ['process', 'stop']
       : ['process'];
     if (owner.faultPeriods.during(from, to, [...endings, 'database', 'link'])) return true;
-    // Excuses the lease if a call of this worker lost its answer, or the called server had a fault. A lost call can
-    // still lease tasks until its `waitMs` is over, or later if its server was paused.
+    // Otherwise, looks for a call of this worker that lost its answer, or whose server had a fault. The server goes on
+    // with a lost call until `waitMs` is over, or longer if it was paused, and may lease tasks in that time.
     return calls.some(({ args, began, answer, server }) => {
       if (args.worker !== row.worker || began.at > to) return false;
       const faultPeriods = this.#servers.get(server)?.faultPeriods;
@@ -102,7 +103,10 @@ export class UnseenAttempts {
 
 const isLeaseCall = (call: AnyCall): call is Call<'lease'> => call.kind === 'lease';
 
-/** Whether the lease in `leased` ran out, and so cost the task an attempt. False for a release, purge or cancel. */
+/**
+ * Whether the lease ran out, and so cost the task an attempt. `leased` is the row during the lease, and `next` the row
+ * after it. False for a release, purge or cancel.
+ */
 const hasLapsed = (leased: TaskRow, next: TaskRow): boolean =>
   next.changedAt >= leased.leaseUntil! && next.status !== 'cancelled' && endedAttempts(next) >= leased.attempt;
 

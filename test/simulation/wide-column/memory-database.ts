@@ -47,7 +47,7 @@ export type Pages = Generator<readonly Cells[], readonly Cells[]>;
 /** The pseudo-column that keeps a row alive although all its cells are null. */
 const ROW_MARKER = '';
 
-/** The rows of one partition that begin with `prefix`, from a key on. */
+/** The rows of one partition whose clustering keys begin with `prefix`, starting at the key `from`. */
 interface Slice {
   readonly key: Cells;
   readonly prefix: Key;
@@ -56,7 +56,7 @@ interface Slice {
 }
 
 export class MemoryDatabase {
-  /** Whether the replicas of a token have a quorum. Requests for other tokens fail. */
+  /** Whether the replicas of a token (the hash of a partition key) have a quorum. Without one, requests fail. */
   hasQuorum = (_token: number): boolean => true;
   /** The warnings and errors that a real node would have logged. */
   readonly warnings: string[] = [];
@@ -172,7 +172,10 @@ export class MemoryDatabase {
     return page;
   }
 
-  /** Reads at most `limit` live rows, and counts the tombstones on the way. Cassandra does not count purgeable ones. */
+  /**
+   * Reads at most `limit` live rows, and counts the tombstones on the way. Like Cassandra, it leaves out tombstones
+   * whose grace period has ended.
+   */
   #readSlice(table: WideTable, partition: Partition, { prefix, from, isInclusive }: Slice, limit: number) {
     const [now, purgeBefore] = [this.#now(), this.#purgeBefore(table)];
     const rows: StoredRow[] = [];

@@ -21,7 +21,10 @@ export interface StoredRow {
   readonly cells: Map<string, Cell>;
 }
 
-/** Shadows the rows whose keys begin with `prefix` and lie in `range`, except for cells with a later timestamp. */
+/**
+ * A deletion. It hides the rows whose keys begin with `prefix` and lie in `range`. Cells with a later timestamp
+ * (`time`) stay visible.
+ */
 export interface Tombstone extends Pick<Cell, 'time' | 'writtenAt'> {
   readonly prefix: Key;
   readonly range: Delete['range'];
@@ -32,14 +35,14 @@ export const isLive = ({ value, expiresAt }: Cell, now: number): boolean => valu
 export const compareValues = (a: Value, b: Value): number =>
   a === b ? 0 : typeof a === 'string' ? compareTexts(a, b as string) : Number(a) - Number(b);
 
-/** Compares by code points. That is the order of the UTF-8 bytes, and needs no buffers. */
+/** Compares texts by code points. This gives the same order as comparing their UTF-8 bytes, without encoding them. */
 function compareTexts(a: string, b: string): number {
   let index = 0;
   while (index < a.length && a.codePointAt(index) === b.codePointAt(index)) index++;
   return Math.sign((a.codePointAt(index) ?? -1) - (b.codePointAt(index) ?? -1));
 }
 
-/** Compares two keys by as many columns as the shorter one has. */
+/** Compares two keys column by column, up to the length of the shorter key. So a key equals each of its prefixes. */
 export function compareKeys(a: Key, b: Key): number {
   for (let index = 0; index < a.length && index < b.length; index++) {
     const order = compareValues(a[index]!, b[index]!);

@@ -6,7 +6,7 @@ import { Faults, NO_FAULTS } from './faults.ts';
 import { KeyspaceDeployment } from './keyspace/deployment.ts';
 import { Servers } from './servers.ts';
 
-/** The parts of the scenario that a test chooses. For knobs, it calls `setKnobs`. */
+/** The parts of the scenario that a test can choose. To choose knobs, a test calls `setKnobs` instead. */
 export type Fixed = Partial<Omit<Scenario, 'knobs'>>;
 
 const SEED = 1;

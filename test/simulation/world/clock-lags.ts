@@ -4,8 +4,9 @@ import type { ClockLag } from '../history.ts';
 const PERIOD_MS = 100;
 
 /**
- * Records the lag of clocks: how far a reading is behind the highest earlier reading of any clock. Only a lag can make
- * an event seem early. So `clockErrorIn` tolerates only the lag that was recorded during the calls in question.
+ * Records when clocks lagged. The lag of a reading is how far it is behind the highest earlier reading of any clock.
+ * Without a lag, no event can seem too early. So the checkers (`clockErrorIn`) tolerate only as much error as was
+ * recorded during the calls that they compare.
  */
 export class ClockLags {
   readonly periods: { -readonly [K in keyof ClockLag]: ClockLag[K] }[] = [];

@@ -38,11 +38,11 @@ export const DAY_MS = 86_400_000;
 export const RETENTION_MS = 300_000;
 /** A new owner of a shard expires no lease for this long. */
 export const LEASE_GRACE_MS = 10_000;
-/** A new owner gives no grace to a lease that is overdue by more than this. */
+/** A lease that is overdue by more than this expires at a new owner without waiting for `LEASE_GRACE_MS`. */
 export const ABANDONED_MS = 3_600_000;
 /**
- * How far the servers' clocks may differ. `checkRecovery` allows more if the clocks of all database nodes have jumped,
- * because servers follow such a jump. A server treats an error above two seconds as a jump (`database-clock.ts`).
+ * How far the servers' clocks may differ. The value is the error above which a server assumes a clock jump
+ * (`database-clock.ts`). If all database nodes have jumped, the servers follow, so `checkRecovery` allows more.
  */
 export const CLOCK_SPREAD_MS = 2_000;
 /** Longer than the longest `writeBehindMs` that a run can draw. */
@@ -53,7 +53,8 @@ export const drawBudgets = (random: Random, { store, timeScale, topicBytes, budg
   cacheBytes: random.pick([0, 10_000, 50_000, 64 * 1024 * 1024]),
   spareTopics: random.pick([0, 1, 10_000]),
   topicBytes,
-  // Lets the scanner check about 170 logs a second. A log counts as about 3 rows on SQLite, and 21 on Cassandra.
+  // `rowsPerSecond` lets the scanner check about 170 logs a second on either store. Checking one log costs about 3 rows
+  // on SQLite, and 21 on Cassandra.
   scanner: {
     intervalMs: random.pick([300, 2_000, 10_000]) * timeScale,
     rowsPerSecond: store === 'cassandra' ? 3_500 : 500,
@@ -63,7 +64,10 @@ export const drawBudgets = (random: Random, { store, timeScale, topicBytes, budg
   ...budgets,
 });
 
-/** Reports leftovers: tasks, active topics or waiting calls in a server, topic memory over budget, and task rows. */
+/**
+ * Reports what remains after all retentions have passed. In a server, that is tasks, active topics, waiting calls, or
+ * topic memory over budget. In the tables, it is rows of tasks.
+ */
 export function leftovers(queues: readonly Queue[], tables: MemoryTables): readonly string[] {
   const counts = queues.flatMap((queue) => {
     const { activeTopics, ready, delayed, leased, dead, waiting, topicMemory } = queue.status();

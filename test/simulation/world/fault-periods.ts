@@ -1,8 +1,12 @@
 import type { EventLoop } from './event-loop.ts';
 
 /**
- * A fault's target: a server's process, database connection or peer link. `resume` marks the end of a pause. `stop` is
- * a graceful stop, which excuses less than a fault of the process. `lost answer`: a peer did not get a lease's answer.
+ * The kind of a fault period:
+ * - `process`: the server was paused, or has crashed.
+ * - `database`, `link`: its connection to the database, or to a peer, was slow or failed.
+ * - `resume`: the moment at which a pause ended.
+ * - `stop`: a graceful stop. The checkers tolerate fewer anomalies for it than for `process`.
+ * - `lost answer`: the server's answer to a lease call did not reach the peer that asked.
  */
 export type FaultTarget = 'process' | 'database' | 'link' | 'resume' | 'stop' | 'lost answer';
 

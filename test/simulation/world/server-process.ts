@@ -23,7 +23,10 @@ export interface ClockFault {
 /** How a process ends. After a power cut, its machine does not even reset its connections. */
 export type Exit = 'kill' | 'power cut' | 'stop';
 
-/** The minimum delay of a timer. A shorter delay could round to zero, and a waiting loop would freeze virtual time. */
+/**
+ * The minimum delay of a timer. A shorter delay could round to zero. Code that waits for a deadline would then set
+ * timers for ever, while virtual time stands still.
+ */
 const SHORTEST_TIMER_MS = 0.001;
 /** A process that reads its clock this often in one step is in a busy loop. */
 const MAX_CLOCK_READS = 300_000;
@@ -39,9 +42,12 @@ export class ServerProcess {
   readonly #loop: EventLoop;
   readonly #clock: ClockFault;
   #jumped = 0;
-  /** The time that the machine has been suspended, which its monotonic clock and its timers do not count. */
+  /** The total time for which the machine was suspended. Its monotonic clock and its timers stand still meanwhile. */
   #suspendedMs = 0;
-  /** The start of the catch-up period (`CATCH_UP_MS`). Infinity: it starts when the process resumes. */
+  /**
+   * The start of the catch-up period, in which the clock may jump (`CATCH_UP_MS`). The period starts when the process
+   * resumes after a suspension, and starts over if a pause interrupts it. Infinity: it starts at the next `resume`.
+   */
   #wokeAt = Number.NEGATIVE_INFINITY;
   #alive = true;
   #pausedSteps: (() => void)[] | null = null;
@@ -55,7 +61,7 @@ export class ServerProcess {
   timers = 0;
   /** The probability that `Environment.yieldToEventLoop` makes its caller wait for the next turn of the event loop. */
   yields: number;
-  /** The turn for which all callers of `yieldToEventLoop` wait. Null: no caller waits. */
+  /** Resolves at the next turn of the event loop. All callers of `yieldToEventLoop` share it. Null: no caller waits. */
   #turn: Promise<void> | null = null;
   #pauses = 0;
   #clockReads = { step: 0, count: 0 };
@@ -84,8 +90,8 @@ export class ServerProcess {
       token: () => tokens.token(),
       ulid,
       timer: (ms: number, call: () => void, options?: { readonly mayBeEarly: boolean }) => {
-        // Caps a `mayBeEarly` timer at one second, as production does, so that its caller notices a clock jump. Omits
-        // the cap while the clock cannot jump, to save simulation steps.
+        // Fires a `mayBeEarly` timer after at most one second, as production does, so that its caller notices a clock
+        // jump. While the clock cannot jump, uses the full delay instead, which saves simulation steps.
         const mayBeEarly = options?.mayBeEarly ?? false;
         const mayJump = clock.mayJump || this.#isCatchingUp;
         const limitMs = mayBeEarly && mayJump ? 1_000 : ms;
@@ -122,7 +128,10 @@ export class ServerProcess {
     return this.#pausedSteps !== null;
   }
 
-  /** Throws after `MAX_CLOCK_READS` in one step. Time stands still in a step, so a busy wait would never end. */
+  /**
+   * Throws if the process reads its clock `MAX_CLOCK_READS` times in one simulation step. Time stands still during a
+   * step, so a busy wait would otherwise never end.
+   */
   #failIfSpinning(): void {
     if (this.#clockReads.step !== this.#loop.steps) this.#clockReads = { step: this.#loop.steps, count: 0 };
     if (++this.#clockReads.count < MAX_CLOCK_READS) return;

@@ -37,7 +37,7 @@ export interface ServerCode {
   clockOf(process: ServerProcess): number;
 }
 
-/** The answers that a server has sent before its graceful stop arrive within this time. */
+/** How long after a server's graceful stop a client still waits for an answer that is on its way. */
 const LAST_ANSWERS_MS = 20;
 
 export interface Running {
@@ -47,11 +47,11 @@ export interface Running {
 
 export class Servers {
   readonly calls: AnyCall[] = [];
-  /** Findings that no fault can excuse, such as internal errors. Each one fails the seed. */
+  /** Problems that no injected fault can explain, such as internal errors. Each one fails the seed. */
   readonly violations: string[] = [];
   /** The servers that accept calls. */
   running: readonly Running[] = [];
-  /** The number of servers that should run, and the highest such number so far. */
+  /** The number of servers that should run. `mostWanted` is its highest value so far. */
   wanted = 0;
   mostWanted = 0;
   restarts = 0;
@@ -297,8 +297,8 @@ export class Servers {
       const lose = (): void => end({ kind: 'lost' });
       const unsubscribe = process.onCut(() => {
         if (kind !== 'lease' || !process.hasStopped) return lose();
-        // A graceful stop must answer each lease call that has tasks. So an unanswered call counts as refused, because
-        // a lost call would excuse the attempts of its tasks.
+        // Records a lease call that a graceful stop left unanswered as `refused`, not as `lost`. The checkers would let
+        // a lost call use up attempts of tasks, but a graceful stop must deliver every task that it has leased.
         this.#loop.after(LAST_ANSWERS_MS, () => end({ kind: 'refused', code: 'shutting-down' }));
       });
       if (disconnectAfterMs < Number.POSITIVE_INFINITY) {

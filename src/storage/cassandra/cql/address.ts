@@ -21,14 +21,15 @@ export interface CassandraAddress {
   /** The datacenter that this server connects to. Null: the cluster's only datacenter. */
   readonly dc: string | null;
   /**
-   * The replication factor: one number for `dc`, or one for each datacenter. A server refuses an existing keyspace that
-   * has more replicas.
-   * Null: no check, and a new keyspace gets three copies, or one for each node if that is fewer.
+   * The replication factor: one number for `dc`, or one for each datacenter. A server refuses to open a keyspace that
+   * has more copies than this. If the value is null, the server accepts any number. A new keyspace then gets three
+   * copies, or fewer if `dc` has fewer nodes.
    */
   readonly replication: number | Readonly<Record<string, number>> | null;
   /**
-   * `local`: quorums within `dc`, and all servers of the queue are in that datacenter. `global`: quorums over all
-   * datacenters, and servers in any. All servers of a keyspace must use the same value, so the keyspace stores it.
+   * The scope of quorums. All servers of a keyspace must use the same value, so the keyspace stores it.
+   * - `local`: a quorum counts only the nodes in `dc`. All servers must run in that datacenter.
+   * - `global`: a quorum counts the nodes of all datacenters. Servers may run in any of them.
    */
   readonly consistency: 'local' | 'global';
   /** The number of shards, which never changes. Null: the keyspace's own number, or the default for a new keyspace. */
@@ -195,7 +196,8 @@ function readTls(given: CassandraCredentials): ConnectionOptions | null {
   }
   const ca = readText('tlsCa', tlsCa)!;
   const own = tlsCert === undefined ? {} : { cert: readText('tlsCert', tlsCert)!, key: readText('tlsKey', tlsKey)! };
-  // `tlsVerifyHost: false` skips only the name check. `rejectUnauthorized` makes the driver verify the certificate.
+  // `tlsVerifyHost: false` skips only the check of the host name. The certificate must still come from the CA, because
+  // `rejectUnauthorized` is always true.
   const names = given.tlsVerifyHost === false ? { checkServerIdentity: () => undefined } : {};
   return { ca, ...own, rejectUnauthorized: true, ...names };
 }

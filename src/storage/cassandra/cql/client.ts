@@ -32,8 +32,9 @@ const RECONNECT_MS = { first: 250, most: 500 } as const;
 /** The maximum number of attempts for a read or an unconditional write. */
 const ATTEMPTS = 3;
 /**
- * The deadline for retries, counted from a request's first attempt. Only a paused process reaches it, and peers may
- * have fenced that process meanwhile. The write then fails, which makes `Journal.whileOpen` check for a fence.
+ * No retry starts later than this after a request's first attempt. The attempts take that long only if the process was
+ * paused, and peers may have fenced it meanwhile. So the write fails instead of being retried, and `Journal.whileOpen`
+ * checks for a fence before the next write.
  */
 const RETRY_WITHIN_MS = ATTEMPTS * CALL_MS;
 /** The maximum number of concurrent requests. The driver refuses more than 2,048 on one connection. */
@@ -173,7 +174,7 @@ export class CqlClient {
     }
   }
 
-  /** Refreshes the driver's map of replicas, which lacks a keyspace that another server has just created. */
+  /** Refreshes the driver's map of replicas. If another server has just created the keyspace, the map may lack it. */
   async learnReplicas(): Promise<void> {
     await this.#run(() => this.#client.metadata.refreshKeyspace(this.keyspace)).catch((error: unknown) => {
       throw storeError(error, this.name);
@@ -194,7 +195,10 @@ export class CqlClient {
     return (await this.#run(() => this.#send(statements))).rows;
   }
 
-  /** Changes the schema. A datacenter's servers use one node, because two nodes could give a table two ids. */
+  /**
+   * Runs a statement that changes the schema. All servers of a datacenter send such statements to the same node. If two
+   * nodes created the same table at once, they could give it different ids.
+   */
   async define(statement: string): Promise<void> {
     const [host] = this.hosts;
     const options: QueryOptions = { prepare: false, readTimeout: DEFINE_MS, ...(host === undefined ? {} : { host }) };
@@ -208,7 +212,10 @@ export class CqlClient {
     }
   }
 
-  /** Runs `check` after each `ALTER KEYSPACE`. Reads return only after it ends. @param check must not reject */
+  /**
+   * Runs `check` after each `ALTER KEYSPACE`. Reads hold back their results until `check` has ended.
+   * @param check must not reject
+   */
   onAltered(check: () => Promise<void>): void {
     onKeyspaceAltered(this.#client, this.keyspace, () => {
       this.#checking = this.#checking.then(check);

@@ -45,8 +45,8 @@ export async function openKeyspace(options: CassandraOptions): Promise<Keyspace>
     }
     await client.learnReplicas();
     await checkSettings(client, await guardReplication(client, address, log), log);
-    // Stores the datacenter's name with `local`, so that servers in other datacenters are refused. Their local quorums
-    // could miss the latest writes.
+    // For `local` consistency, the stored format includes the datacenter's name, so that the keyspace refuses servers
+    // in other datacenters. A local quorum there could miss the latest writes.
     const consistency = address.consistency === 'local' ? `local ${client.dc}` : 'global';
     const database = new CqlDatabase(client);
     const format = { shards: address.shards, consistency, isNew };

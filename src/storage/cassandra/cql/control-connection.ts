@@ -21,7 +21,7 @@ interface ControlConnection {
   /** The node at the other end of the control connection. Null: not connected. */
   readonly host: DriverHost | null;
   readonly _isShuttingDown: boolean;
-  /** Stores what a node says about itself. @param isNew creates its `Host` */
+  /** Stores what a node says about itself. @param isNew if true, the driver creates a new `Host` for the node */
   _setLocalInfo(isNew: boolean, isCurrent: boolean, connection: { readonly endpoint: string }, result: unknown): void;
   /** Connects through the contact points, and adds that connection to the pool of its node. */
   _initializeConnection(): Promise<void>;
@@ -71,8 +71,8 @@ export function keepHosts(client: Client): void {
     setLocalInfo(isNew && control.hosts.get(connection.endpoint) === undefined, isCurrent, connection, result);
   control._initializeConnection = async () => {
     await connect();
-    // Marks the node as up. Normally the node's pool does that when it opens a connection. Here the pool opens none,
-    // because `connect` has given it one.
+    // Marks the node as up. The driver does that only when the node's pool opens a connection itself. Here that does
+    // not happen, because `connect` has already put a connection into the pool.
     control.host?.setUp();
     // A shutdown that began during `connect` did not see this connection, so close it here.
     if (control._isShuttingDown) await control.host?.shutdown();

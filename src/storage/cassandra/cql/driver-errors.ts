@@ -5,8 +5,9 @@
  * - `unknown`: Cassandra may apply the write, now or later. The request timed out, or its connection broke.
  * - `refused`: the statement is invalid, its table does not exist, or the error's class is not listed here.
  *
- * An unlisted error code counts as `unknown`, which only causes a retry. A wrong `unavailable` would make the engine
- * roll back a commit that Cassandra has stored.
+ * If Cassandra answers with an error code that this file does not list, the verdict is `unknown`. That is the safe
+ * guess, because it only causes a retry. A wrong `unavailable` would make the engine roll back a commit that Cassandra
+ * has stored.
  *
  * Codes: https://github.com/apache/cassandra/blob/trunk/doc/native_protocol_v4.spec, section 9
  */
@@ -39,7 +40,8 @@ interface Details {
 const detailsOf = (error: unknown): Details => (typeof error === 'object' && error !== null ? error : {});
 
 export function verdictOf(error: unknown): Verdict {
-  // No host has executed the request, because the retry policy never tries a second host after sending.
+  // This error means that the request was never sent. After sending, the driver tries no second host (see the retry
+  // policy in `client.ts`), so it cannot run out of hosts then.
   if (error instanceof cassandra.errors.NoHostAvailableError) return 'unavailable';
   if (error instanceof cassandra.errors.BusyConnectionError) return 'unavailable';
   if (error instanceof cassandra.errors.AuthenticationError) return 'unavailable';
@@ -48,7 +50,7 @@ export function verdictOf(error: unknown): Verdict {
   if (error instanceof cassandra.errors.DriverInternalError) return 'unknown';
   if (error instanceof cassandra.errors.ResponseError) return verdictOfResponse(detailsOf(error));
   const { isSocketError, requestNotWritten, message } = detailsOf(error);
-  // The driver throws a plain error if it fails before sending, while it prepares the statement.
+  // The driver throws this plain `Error` while it prepares the statement, so the write was never sent.
   if (message === NO_CONNECTION) return 'unavailable';
   if (isSocketError === true) return requestNotWritten === true ? 'unavailable' : 'unknown';
   return 'refused';

@@ -6,7 +6,7 @@ import type { CqlClient, Row } from './client.ts';
 
 /** The oldest major version of Cassandra on which the tests run. */
 const OLDEST_MAJOR = 5;
-/** The maximum number of nodes that one measurement of the clock queries. */
+/** One measurement reads the clocks of at most this many nodes. */
 const CLOCK_NODES = 9;
 /** How long a clock measurement waits for slow nodes. Kept short, because commits may depend on the measurement. */
 const CLOCK_STRAGGLER_MS = 200;
@@ -92,7 +92,8 @@ async function settingsOf(client: CqlClient, log: StoreLog): Promise<readonly No
 
 /** Reads the clocks of up to `CLOCK_NODES` nodes. @throws the first error if all nodes fail */
 export async function readClocks(client: CqlClient): Promise<readonly ClockReading[]> {
-  // Avoids CQL's `now()`, which stands still after a clock is set back, until the clock has caught up.
+  // Uses `currentTimestamp()`, because CQL's `now()` never goes back. If a node's clock is set back by a minute,
+  // `now()` stands still for that minute.
   const query = 'SELECT toUnixTimestamp(currentTimestamp()) AS now FROM system.local';
   const answered = await queryEach(client, client.hosts.slice(0, CLOCK_NODES), query, CLOCK_STRAGGLER_MS);
   return answered.map(({ rows, sentAt, answeredAt }) => ({ theirs: Number(String(rows[0]?.now)), sentAt, answeredAt }));

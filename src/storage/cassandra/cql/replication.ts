@@ -1,10 +1,10 @@
 /**
  * A keyspace's replication is its number of copies in each datacenter. It must not change while a server runs.
  *
- * After `ALTER KEYSPACE`, a quorum can consist of copies that lack rows, until a repair has ended. A server that reads
- * such a quorum misses checkpoints, and gives new tasks the ids of waiting ones. No query tells whether the repair has
- * ended. So a server halts after a change, and the operator confirms the repair by writing the new number in the
- * address.
+ * When `ALTER KEYSPACE` adds copies, the new copies lack rows until a repair has ended. A read whose quorum consists of
+ * new copies can miss a checkpoint. The server would then give new tasks the ids of existing ones. No query tells
+ * whether the repair has ended. So a server halts when the replication changes. After the repair, the operator writes
+ * the new number of copies into the store's address, and starts the servers again.
  */
 import type { Host } from 'cassandra-driver';
 import { refused } from '../../../core/errors.ts';

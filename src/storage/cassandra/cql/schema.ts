@@ -28,7 +28,8 @@ export async function hasAllTables(client: CqlClient): Promise<boolean> {
   const found = new Set(rows.map((row) => `${row.table_name}.${row.column_name} ${row.type}`));
   const hasLastTable = tables.has(CQL_TABLES.at(-1)!.name);
   for (const { name, columns } of CQL_TABLES) {
-    // Accepts a missing table while the schema is unfinished. Another server may be creating it, or have died midway.
+    // If the last table is missing, the schema is unfinished, so other tables may be missing too. Another server may be
+    // creating them, or may have died midway.
     if (!tables.has(name) && !hasLastTable) continue;
     const missing = columns.find(([column, type]) => !found.has(`${name}.${column} ${type}`));
     if (missing === undefined) continue;

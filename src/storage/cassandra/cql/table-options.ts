@@ -1,6 +1,6 @@
 /**
- * The compaction and `gc_grace_seconds` of each table. The table's comment gives the reason, so operators find it in
- * the schema.
+ * The compaction strategy and `gc_grace_seconds` of each table. The reasons go into the table's CQL `comment`, so that
+ * operators find them in the schema.
  */
 import { GRACE_S } from '../wide-tables.ts';
 
@@ -79,8 +79,8 @@ const OPTIONS: Readonly<Record<string, Options>> = {
 const EXTRA_OPTIONS: Readonly<Record<string, string>> = {
   // Most lookups of a message id find nothing, so the table needs a better Bloom filter than the default of 0.1.
   message: 'bloom_filter_fp_chance = 0.01',
-  // Flushes the memtable every five minutes. `placeholder-merger.ts` deletes the placeholders of deleted rows, but
-  // reads still scan those placeholders until the next flush.
+  // Flushes the memtable every five minutes, to speed up listings. Deleted schedules leave placeholder rows, which
+  // `placeholder-merger.ts` removes. But reads keep scanning the removed rows until the memtable is flushed.
   schedule: 'memtable_flush_period_in_ms = 300000',
 };
 

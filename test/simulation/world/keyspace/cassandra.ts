@@ -27,7 +27,10 @@ export class SimulatedCassandra {
   readonly clockErrors = [0, 0, 0];
   /** The servers that cannot reach the database. The key null stands for all servers. */
   readonly outages = new Map<ServerProcess | null, Outage>();
-  /** How requests fail for a partition without a quorum. `silent`: the nodes have not noticed the lost replicas yet. */
+  /**
+   * How requests fail for a partition without a quorum. With `silent` they time out, as on a cluster that has not yet
+   * noticed that replicas are down.
+   */
   noQuorum: Outage = 'refused';
   /** The probability that a request to a table takes seconds, while other tables answer at once. */
   readonly slowTables = new Map<WideTable, number>();
@@ -74,7 +77,10 @@ export class SimulatedCassandra {
     this.replicas.catchUp(table);
   }
 
-  /** Executes a write whose sender gets no answer. @param conditionalOn the table of a conditional write */
+  /**
+   * Executes a write within `ms`, without answering its sender.
+   * @param conditionalOn the table, if the write is conditional
+   */
   executeLate(ms: number, run: () => unknown, conditionalOn?: WideTable): void {
     const { faults } = this;
     const execute = (): void => {
@@ -90,8 +96,8 @@ export class SimulatedCassandra {
     faults.late++;
     faults.count('late');
     const cancel = this.loop.after(ms, execute);
-    // Half of the late conditional writes are accepted Paxos proposals. The others are still in the network, so later
-    // requests overtake them.
+    // Treats half of the late conditional writes as accepted by Paxos, so that the table's next serial read or
+    // conditional write finishes them first. The other half are still in the network, and later requests overtake them.
     if (conditionalOn !== undefined && faults.random.chance(0.5)) this.#proposals.set(execute, conditionalOn);
   }
 }

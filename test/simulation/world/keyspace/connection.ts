@@ -27,7 +27,7 @@ const REQUEST_MS = 6_000;
 const SLOW_MS = 50;
 /** The longest extra latency of a request to a slow table. */
 const SLOW_TABLE_MS = 3_500;
-/** The share of a slow table's slow reads that time out. */
+/** A read of a slow table times out with the probability `slowTables.get(table) * SLOW_TABLE_TIMEOUTS`. */
 const SLOW_TABLE_TIMEOUTS = 0.25;
 
 /** A request has timed out. The database may have executed it, or may execute it later. */
@@ -149,7 +149,8 @@ export class SimulatedConnection implements WideColumnDatabase {
             const value = run(true);
             const deadline = loop.now + backMs + REQUEST_MS;
             process.after(backMs, () => {
-              // A process that wakes from a freeze may run the driver's time-out before it reads the answer.
+              // If the process was frozen past the deadline, both the answer and the driver's time-out are pending.
+              // Either can run first.
               if (loop.now > deadline && faults.random.chance(0.5)) fail(0, new TimeoutError('time-out in a freeze'));
               else resolve(value);
             });

@@ -60,7 +60,9 @@ export class KeyspaceDeployment implements Deployment {
   readonly #grace: GraceChecker;
   readonly #attempts = new UnseenAttempts();
   readonly #nemesis: Nemesis;
-  /** How far any server's clock has been behind (`least`, negative) and ahead (`most`). */
+  /**
+   * The extreme errors of all servers' clocks so far. `least` is the furthest behind, and `most` the furthest ahead.
+   */
   readonly #clockErrors = { least: 0, most: 0 };
   /** The error of each server's clock, when the server last read it. */
   readonly #aheadMs = new Map<ServerProcess, number>();
@@ -126,7 +128,7 @@ export class KeyspaceDeployment implements Deployment {
     return (await auditTables(new MemoryStore(this.tables, () => 0))).map((fault) => `tables: ${fault}`);
   }
 
-  /** Compares the tables with the ledger. Some runs also stop all servers, for `ebbmark audit`. */
+  /** Compares Cassandra's tables with the `Ledger`. Some runs first stop all servers and run `ebbmark audit`. */
   async checkRecovery(servers: Servers, random: Random): Promise<readonly string[]> {
     const { profile, servers: count } = this.#context.scenario;
     const jumpsMs = this.#nemesis.commonJumpsMs;
@@ -204,7 +206,8 @@ export class KeyspaceDeployment implements Deployment {
       this.#aheadMs.set(process, aheadMs);
       errors.least = Math.min(errors.least, aheadMs);
       errors.most = Math.max(errors.most, aheadMs);
-      // Also records the true time, because the history has it as `Moment.clock`.
+      // Records the true time as well as the server's time, because the checkers compare the two: `Moment.clock` in the
+      // history is the true time.
       for (const one of [this.clockOf(), time]) this.clockLags.read(this.#context.loop.now, one);
       return time;
     };
@@ -220,8 +223,9 @@ export class KeyspaceDeployment implements Deployment {
   }
 
   /**
-   * The extra time that the timer readers need after a freeze, if the run has shortened `timerPeriodMs`. They read one
-   * partition per period, so a frozen day can cost 1,440 round trips instead of 24.
+   * The extra time that the timer readers need after a freeze, if the run has shortened `timerPeriodMs`. A reader reads
+   * one partition of the timer index per period. With periods of a minute instead of an hour, a frozen day costs 1,440
+   * round trips instead of 24.
    */
   get #timerCatchUpMs(): number {
     const { knobs, rates } = this.#context.scenario;
@@ -234,8 +238,8 @@ export class KeyspaceDeployment implements Deployment {
   #garbage(): readonly string[] {
     const { data } = this.cassandra;
     const timersFrom = this.#timersFrom;
-    // Checks for old journals only if the cleaner runs often, and timer periods have their default length. With other
-    // knobs, waiting for the cleaner would take too many simulation steps.
+    // Checks for old journals only if the run has shortened `journalCleanerMs`, and left `timerPeriodMs` at its
+    // default. Otherwise, waiting for the journal cleaner would take too many simulation steps.
     const { journalCleanerMs, timerPeriodMs } = this.#context.scenario.knobs;
     const isCleanerFast = journalCleanerMs !== undefined && timerPeriodMs === undefined;
     const journals = new Set(data.rowsOf(JOURNAL).map(({ server }) => server));
@@ -281,8 +285,9 @@ export class KeyspaceDeployment implements Deployment {
   }
 
   /**
-   * A server sets the timer of a due task to its present time. If the clocks are then set back, that timer looks late
-   * until they reach this time again. So an audit that finds a late timer is repeated then.
+   * Audits the store. If the audit finds a late timer while the clocks are set back, waits for them to catch up, and
+   * audits again. Such a finding can be false: a server sets the timer of a due task to the current time, and that time
+   * lies in the future once the clocks are set back.
    */
   async #audit(store: AuditableStore): Promise<AuditReport> {
     const report = await auditStore(store);

@@ -41,7 +41,10 @@ export class LaggingReplicas {
     this.#formerRows.delete(table);
   }
 
-  /** Replaces some of the rows that a plain read has found with their former versions, and repairs the others. */
+  /**
+   * Returns the rows that a plain read sees. Each lagging row appears at random in its former or its new version. A row
+   * that appears in its new version stops lagging, as after a read repair.
+   */
   mix({ table, key }: RowsQuery, rows: readonly Cells[]): readonly Cells[] {
     const formerRows = this.#formerRows.get(table);
     if (formerRows === undefined) return rows;

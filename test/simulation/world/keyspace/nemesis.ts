@@ -11,7 +11,7 @@ import { FAILOVER_MS, type Running, type Servers } from '../servers.ts';
 import type { SimulatedCassandra } from './cassandra.ts';
 import type { LinkFault, Network } from './network.ts';
 
-/** Each fault picks one of these durations, and scales it by 0.5 to 1.5. The longest exceeds a server's time-outs. */
+/** Each fault picks one of these durations, and scales it by 0.5 to 1.5. The longest outlasts a server's time-outs. */
 const LENGTHS_MS = [300, 3_000, 3_000, 10_000, 10_000, 45_000];
 /** A server must notice a cut link within this time. docs/cassandra.md says «about ten seconds». */
 const NOTICED_MS = 12_000;
@@ -21,7 +21,10 @@ const MAX_SERVERS = 5;
 
 export class Nemesis {
   readonly violations: string[] = [];
-  /** The signed size of each clock jump that hit all database nodes at once. The initial 0 stands for the true time. */
+  /**
+   * The offset of each clock jump that hit all database nodes at once. The first entry, 0, is the offset without a
+   * jump.
+   */
   readonly commonJumpsMs = [0];
   readonly #context: DeploymentContext;
   readonly #cassandra: SimulatedCassandra;
@@ -68,7 +71,8 @@ export class Nemesis {
         if (servers.wanted < MAX_SERVERS) servers.add();
         return;
       case 'join and leave': {
-        // Moves shards to a new server and back. This tests that their first owners keep no stale rows in memory.
+        // Moves shards to a new server and back. This tests that the original owners do not serve rows that they had
+        // cached before the move.
         if (servers.wanted >= MAX_SERVERS) return;
         servers.add();
         await loop.sleep(ms);
@@ -114,8 +118,8 @@ export class Nemesis {
         }
         return;
       case 'lost answers':
-        // Records no fault period, because this fault does not excuse a lost lease. The link still works, so the
-        // calling server can repeat its call at once.
+        // Adds no entry to `faultPeriods`, so the checkers still demand that each lease reaches its worker. The link
+        // keeps working, so the calling server can repeat its call at once.
         this.#network.lostAnswers = random.pick([0.05, 0.3]);
         await loop.sleep(ms);
         this.#network.lostAnswers = 0;
@@ -139,8 +143,8 @@ export class Nemesis {
   }
 
   /**
-   * Freezes a server during a hand-over or a failover. In half of the cases, it then freezes the next server that moves
-   * a shard. A move takes milliseconds, so random faults would rarely hit one.
+   * Causes a hand-over or a failover, and freezes a server in the middle of it. Half of the time, also freezes the next
+   * server that moves a shard. A move takes milliseconds, so random faults would rarely hit one.
    */
   async #interruptMove({ servers, random, target, ms }: Injection): Promise<void> {
     if (servers.wanted < MAX_SERVERS && random.chance(0.6)) servers.add();
@@ -158,8 +162,9 @@ export class Nemesis {
   }
 
   /**
-   * Freezes a server while it commits new tasks. After the failover, freezes the others too, for a day. They resume
-   * first, and may delete the first server's journal. By then, the message ids of its calls may have expired.
+   * Freezes one server, the victim, while it commits new tasks. After the failover, freezes all servers for a day. The
+   * victim resumes last. By then, the others may have deleted its journal, and the message ids of its calls may have
+   * expired.
    */
   async #freezeForADay({ servers, random }: Injection): Promise<void> {
     const { loop } = this.#context;
@@ -171,8 +176,9 @@ export class Nemesis {
   }
 
   /**
-   * Waits for a server to begin a matching conditional write, and freezes it after the given number of `requests`.
-   * @returns null if that has not happened within the time of a failover
+   * Waits until a server sends a conditional write that `matches`. Freezes that server once it has sent `requests`
+   * requests, counting that write. If `requests` is 0, freezes it just before that write.
+   * @returns the frozen process, or null if none was frozen within `FAILOVER_MS`
    */
   async #freezeAfter(
     matches: (mutation: ConditionalMutation) => boolean,
@@ -220,8 +226,8 @@ export class Nemesis {
     await loop.sleep(ms);
     for (const [index, link] of links.entries()) {
       const [from, to] = link;
-      // Skips the check if either server also had a process or database fault. Such a fault delays heartbeats. Late
-      // heartbeats stop the pings between the servers, and only pings detect a cut.
+      // Skips the check if either server also had a process or database fault, which can delay its heartbeats. Servers
+      // do not ping a peer whose heartbeats are late, and without pings they cannot notice the cut.
       const isOnlyFault = link.every(
         ({ process }) => !process.faultPeriods.during(startedAt, loop.now, ['process', 'stop', 'database']),
       );

@@ -145,7 +145,8 @@ export class Network {
       signal.addEventListener('abort', exchange.reset);
       this.#carry(exchange, to, async () => {
         const call = { method, secret: peer.secret, readBody: async () => body, signal: closed.signal };
-        // `serve` counts calls in progress. Skips it for `ready`, a long poll that would keep `Servers.idle` false.
+        // `serve` counts the call as in progress. The long poll `ready` bypasses `serve`, because `Servers.idle` would
+        // otherwise stay false.
         const answer = () => respond(answers, call, log.warn);
         const response = await (method === 'ready' ? answer() : to.serve(answer));
         if (method !== 'ping')
@@ -177,7 +178,10 @@ export class Network {
     this.#loop.after(ms, () => receiver.receive(deliver));
   }
 
-  /** Resends a dropped message. If the caller has given up, waits first, so that newer calls can overtake it. */
+  /**
+   * Resends a dropped message. If the caller has given up on the RPC, delays the message so that newer calls can
+   * overtake it.
+   */
   #retransmit(exchange: Connected, receiver: ServerProcess, deliver: () => unknown): void {
     const carry = (): void => this.#carry(exchange, receiver, deliver);
     if (this.#exchanges.has(exchange)) carry();

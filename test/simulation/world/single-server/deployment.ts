@@ -1,4 +1,4 @@
-/** One server at a time on a store that it locks, as on SQLite. */
+/** The deployment that models SQLite: only one server runs at a time, because it locks the store. */
 import type { QueueLogger } from '../../../../src/api/logger.ts';
 import { EngineQueue } from '../../../../src/engine/engine-queue.ts';
 import { MemoryStore } from '../../../../src/storage/memory.ts';
@@ -51,7 +51,10 @@ export class SingleServerDeployment implements Deployment {
     return this.#database.tables;
   }
 
-  /** One server runs at a time, and its clock never goes back. So clocks differ only by the lag after a restart. */
+  /**
+   * The most that a restart has set the clock back. Clocks differ in no other way, because only one server runs at a
+   * time, and a running server's clock never goes back.
+   */
   get clockErrorMs(): number {
     return this.#scenario.jumpEveryMs === 0 ? 0 : this.clockLags.mostMs + 1;
   }
@@ -137,7 +140,8 @@ export class SingleServerDeployment implements Deployment {
       if (isRestarting) servers.pick(random)?.process.exit('kill');
       await this.#loop.sleep(RETENTION_MS * 0.625);
     }
-    // Allows time for one more commit, which evicts any topic that a background job has just loaded.
+    // Waits up to `COMMIT_MS` for leftovers to go. A background job may just have loaded a topic, and only the next
+    // commit evicts it.
     const violations = await this.#loop.until(COMMIT_MS, () => leftovers([this.#running!.queue], this.tables));
     await servers.stopAll();
     return violations;

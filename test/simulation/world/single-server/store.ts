@@ -241,8 +241,8 @@ export class SimulatedStore implements Store {
       this.#inFlight.push(commit);
       let requestMs = faults.delay();
       if (fault === 'crash-after') faults.crash(process, faults.random.between(0, requestMs * 2));
-      // A real driver retries until it knows the outcome. So these two faults only delay the commit, and
-      // `unknown-before` becomes a refusal.
+      // A real driver retries until it knows the outcome, so the engine never sees an unknown one. Therefore
+      // `unknown-after` and `unknown-later` only delay the commit, and `unknown-before` becomes a refusal.
       if (fault === 'unknown-after' || fault === 'unknown-later') {
         faults.count('unknown');
         requestMs += Math.min(MAX_UNKNOWN_MS, faults.random.exponential(faults.rates.laterMs));
@@ -262,7 +262,7 @@ export class SimulatedStore implements Store {
   /** Handles the arrival of the oldest commit in flight. */
   #arrive(isRefused: boolean): void {
     const commit = this.#inFlight.shift()!;
-    // The commit is already rejected, or will be rejected with an earlier commit.
+    // Ignores a commit that follows a refused one. `#refuse` has rejected it already, or is about to.
     if (this.#isRefusing || !this.#sent.includes(commit)) return;
     const back = this.#faults.delay();
     this.#faults.inFlightFor(back);
