@@ -73,7 +73,7 @@ export class ShardManager {
   #view: View = { servers: [], unreadable: new Set(), shards: [] };
   /** The servers, live or dead, that the last poll has passed to `detector.observe`. */
   #observed: readonly Server[] = [];
-  /** For each owner's name, the latest `since` timestamp among its shards in `#view` (`termOf`). */
+  /** The answers of `termOf`: for each server's name, when it last took over a shard. */
   readonly #terms = new Map<string | null, number>();
   #address: string | null = null;
   #state: JoinState = 'new';

@@ -298,7 +298,7 @@ export class Feed {
     const { state, scheduler, commits } = engine;
     const round = this.#rounds.get(shard) ?? (await this.#resume(shard));
     const { entries, next } = await this.#readEntries(shard, round, limit);
-    // Records which topics are unparked already. This must come first, because loading the page may unpark more.
+    // The topics that were unparked before this page. Loading the page below unparks others, which must not count.
     const unparked = new Set(entries.map(({ topic }) => topic).filter((name) => this.#isUnparked(name)));
     const { earlier = [], skipped = [] } = Object.groupBy(entries, (entry) =>
       this.#skips(round, entry) ? 'skipped' : 'earlier',

@@ -103,9 +103,9 @@ export class TimerLookahead {
   }
 
   /**
-   * Loads the next topics of `#sample`. Tenants share a quota of `KNOBS.lookaheadTopics` topics, and a loaded topic
-   * counts against it while a service has work for that topic. Topics with such work are evicted last, so without the
-   * quota they could fill the memory.
+   * Loads the next topics of `#sample`, shared fairly between tenants. At most `KNOBS.lookaheadTopics` of the loaded
+   * topics may be `busy` at once: still loading, or waiting for a service. Without that limit, busy topics could fill
+   * the memory, because they are evicted last.
    * @returns whether it has loaded any
    */
   async #loadSome(): Promise<boolean> {

@@ -15,10 +15,11 @@ const RETRY = { backoffMs: 50, maxBackoffMs: 500 };
 
 /**
  * Sends a conditional write, and repeats it until its outcome is certain. That can take as long as an outage.
- * @param wasApplied reads whether an attempt that timed out was applied. It runs if the condition no longer holds. Omit
- *   it if a late write does no harm. An unknown outcome then ends the retries after `KNOBS.giveUpMs`
- * @param holds reads whether the condition still holds. It runs before each retry after a time-out, so that an applied
- *   write is not sent again. On a slow link, a large write could otherwise time out and be resent for ever
+ * @param wasApplied reads whether the row shows this write. After a time-out, a failed condition is ambiguous: either
+ *   this write changed the row, or another one did. Without `wasApplied`, the function gives up after `KNOBS.giveUpMs`,
+ *   and the write may still be applied later
+ * @param holds reads whether the write's condition is still true, before a retry. If not, the retry is skipped. Pass it
+ *   for a large write, which on a slow link could time out on every attempt, although the first one was applied
  * @returns whether the database applied the write
  * @throws StoreUnavailableError if it has given up, or if the connection was closed meanwhile
  * @throws OutcomeUnknownError if the connection was closed after an attempt that got no answer

@@ -27,6 +27,8 @@ import { GRACE_S, wideTableOf } from './wide-tables.ts';
 
 /** The limits of a batch that spans partitions. Cassandra logs a warning above them. */
 const SHARED = { bytes: 5 * 1024, partitions: 10 };
+/** Each partition counts as at least this size. So a batch is full before it spans too many partitions. */
+const MIN_SHARE_BYTES = SHARED.bytes / SHARED.partitions;
 /** The seconds added to each TTL, because the nodes' clocks may differ. */
 const EXPIRY_SLACK_S = 60;
 /**
@@ -117,9 +119,8 @@ export class TableWriter {
       await pMap(batches, ({ rows }) => this.#writeBatch(rows, isRetry).then(() => onWritten(rows)), { concurrency });
       return;
     }
-    // A single batch shares a request of up to `SHARED.bytes` with other partitions. Even a tiny batch is given a
-    // weight of `SHARED.bytes / SHARED.partitions`, so that no request spans more than `SHARED.partitions` partitions.
-    const isWritten = await this.#writeShared(writes, Math.max(batches[0]!.bytes, SHARED.bytes / SHARED.partitions));
+    // A single batch is sent in one request together with the batches of other partitions.
+    const isWritten = await this.#writeShared(writes, Math.max(batches[0]!.bytes, MIN_SHARE_BYTES));
     // Retries these rows alone, because the shared request may have failed on another partition that has no quorum.
     if (!isWritten) await this.#writeBatch(writes);
     onWritten(writes);
