@@ -59,6 +59,8 @@ export function sumOfShards(parts: readonly (Sums | null | undefined)[]): Sums {
 export class Prefix {
   readonly table = 'prefixCount';
   readonly key: KeyOf<'prefixCount'>;
+  /** Whether the prefix was made from a stored row. */
+  readonly wasLoaded: boolean;
   /** The next shorter prefix. Null: this is a root. */
   parent: Prefix | null = null;
   /** Null: the prefix has no row in the table `prefix`. */
@@ -91,6 +93,7 @@ export class Prefix {
 
   constructor(key: KeyOf<'prefixCount'>, row: PrefixCountRow | null) {
     this.key = key;
+    this.wasLoaded = row !== null;
     if (row !== null) this.restore(row);
   }
 

@@ -329,12 +329,11 @@ export class State {
     const { trimmed, stored, topics } = this.#unsent;
     this.#unsent = { trimmed: [], stored: new Map(), topics: new Set() };
     const changes = this.#cache.takeChanges();
-    for (const [target, before] of stored)
-      changes.push({
-        table: target.table,
-        before: before.version === 0 ? null : before,
-        after: target.nextRow(),
-      } as Change);
+    for (const [target, before] of stored) {
+      // The version alone cannot tell a new row, because a damaged row in the store may have version 0 too.
+      const isNew = !target.wasLoaded && before.version === 0;
+      changes.push({ table: target.table, before: isNew ? null : before, after: target.nextRow() } as Change);
+    }
     return { number: this.#cache.commits, changes, trimmed, topics, undo: this.undo.seal() };
   }
 

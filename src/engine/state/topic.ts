@@ -40,6 +40,8 @@ const PURGE_STEPS_PER_LEASE = 10;
 export class Log {
   readonly topic: Topic;
   readonly tier: number;
+  /** Whether the log was made from a stored checkpoint. */
+  readonly wasLoaded: boolean;
 
   // The columns of the log's checkpoint. `CheckpointRow` explains them, and `State.edit` makes them writable.
   readonly version: number = 0;
@@ -96,6 +98,7 @@ export class Log {
   constructor(topic: Topic, tier: number, row: CheckpointRow | null) {
     this.topic = topic;
     this.tier = tier;
+    this.wasLoaded = row !== null;
     if (row !== null) this.restore(row);
   }
 
@@ -109,7 +112,7 @@ export class Log {
 
   /** Whether the log has ever had a task. A query or an aborted decision can create a log that never had one. */
   get isKnown(): boolean {
-    return this.version > 0 || this.isActive;
+    return this.wasLoaded || this.version > 0 || this.isActive;
   }
 
   /** The number of open tasks that can be leased again now. */
