@@ -102,8 +102,13 @@ export function createTables(db: Database): void {
     db.pragma(`page_size = ${PAGE_BYTES}`);
     db.pragma('auto_vacuum = INCREMENTAL');
     for (const table of SQL_TABLES) db.exec(createTable(table.name, table));
-    for (const [, statement] of INDEXES_AND_TRIGGERS) db.exec(statement);
+    createMissingIndexes(db);
     db.pragma(`application_id = ${APPLICATION_ID}`);
     db.pragma(`user_version = ${SCHEMA}`);
   }).deferred();
+}
+
+/** Creates the indexes and triggers that a store lacks, for example because an operator has dropped one. */
+export function createMissingIndexes(db: Database): void {
+  for (const [, statement] of INDEXES_AND_TRIGGERS) db.exec(statement.replace(/^CREATE \w+/, '$& IF NOT EXISTS'));
 }

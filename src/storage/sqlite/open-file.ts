@@ -22,7 +22,7 @@ import { dirname, resolve } from 'node:path';
 import Database from 'better-sqlite3';
 import { type Migration, StoreMissingError, StoreUnavailableError } from '../store.ts';
 import { inUse, isBusy, sqliteCode, storeError } from './driver-errors.ts';
-import { createTables, SCHEMA } from './file-format.ts';
+import { createMissingIndexes, createTables, SCHEMA } from './file-format.ts';
 import { checkContents, checkHeader, damaged } from './inspect.ts';
 import { walFault } from './wal.ts';
 
@@ -70,7 +70,7 @@ export function openFile(path: string, mayCreate = true): OpenFile {
     return {
       db,
       path: null,
-      migration: createIfEmpty(db, path, mayCreate),
+      migration: createMissing(db, path, mayCreate),
       isInPlace: () => true,
       isWalInPlace: () => true,
       renewWal: () => {},
@@ -196,7 +196,7 @@ function openExclusively(
       db.pragma('locking_mode = EXCLUSIVE');
       // Skips the check for a file without pages: it is new, or SQLite has rolled back its interrupted creation.
       if (!contentsChecked && Number(db.pragma('page_count', { simple: true })) > 0) checkContents(db, file);
-      const migration = createIfEmpty(db, file, mayCreate);
+      const migration = createMissing(db, file, mayCreate);
       configure(db);
       return { db, migration };
     } catch (error) {
@@ -206,11 +206,15 @@ function openExclusively(
   });
 }
 
-/** Creates the tables in an empty database. @throws StoreMissingError if it is empty, and `mayCreate` is false */
-function createIfEmpty(db: Database.Database, path: string, mayCreate: boolean): Migration {
+/**
+ * Creates the tables of an empty database, or the missing indexes of a store.
+ * @throws StoreMissingError if the database is empty, and `mayCreate` is false
+ */
+function createMissing(db: Database.Database, path: string, mayCreate: boolean): Migration {
   const isEmpty = Number(db.pragma('user_version', { simple: true })) === 0;
   if (isEmpty && !mayCreate) throw noStore(path);
   if (isEmpty) createTables(db);
+  else createMissingIndexes(db);
   return { schema: SCHEMA, created: isEmpty };
 }
 
