@@ -1,13 +1,20 @@
 /** Converts the API's names and descriptions to those of the Python client. `_convert.py` has the inverse of `pythonName`. */
 
-const RENAMED: Readonly<Record<string, string>> = { leaseMs: 'lease_time', from: 'from_', in: 'in_', class: 'class_' };
+const KEYWORDS = new Set(
+  `and as assert async await break class continue def del elif else except finally for from global if import in is lambda
+  nonlocal not or pass raise return try while with yield`.split(/\s+/),
+);
 const LINE_LENGTH = 120;
 
 /** Whether a field holds milliseconds. Python has a `timedelta` in its place, so the name loses its unit. */
 export const isDuration = (field: string): boolean => field.endsWith('Ms');
 
-export const pythonName = (name: string): string =>
-  RENAMED[name] ?? name.replace(/Ms$/, '').replace(/[A-Z]/g, (letter) => `_${letter.toLowerCase()}`);
+/** Converts a name to snake case, without its unit. A keyword gets a trailing underscore: `forMs` becomes `for_`. */
+export function pythonName(name: string): string {
+  if (name === 'leaseMs') return 'lease_time';
+  const snake = name.replace(/Ms$/, '').replace(/[A-Z]/g, (letter) => `_${letter.toLowerCase()}`);
+  return KEYWORDS.has(snake) ? `${snake}_` : snake;
+}
 
 export const capitalized = (name: string): string => name.charAt(0).toUpperCase() + name.slice(1);
 
