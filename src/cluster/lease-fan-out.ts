@@ -262,10 +262,9 @@ export class LeaseFanOut {
       // The call then stops, so that lower tiers do not overtake that task. Exception: a call that has no task yet goes
       // on if the worker has a free slot, so that the slot does not stay idle.
       if (round.tasks.length < expected && (round.tasks.length > 0 || isPrefetchOnly(request))) return;
-      // A server counts from the highest tier down, and stops at `max` tasks. `cutOffAt` lists the tiers in which
-      // servers stopped. Below such a tier the counts are incomplete, so using them could break the priority order. The
-      // call therefore returns the tasks that it has. If it has none, it counts the lower tiers again.
       if (!cutOffAt.includes(tier)) continue;
+      // A server reached `max` tasks in this tier, and did not count its lower tiers. Going on without those counts
+      // could break the priority order. So the call returns its tasks, or counts the lower tiers again if it has none.
       const priorities = (request.priorities ?? ALL_TIERS).filter((other) => other < tier);
       if (round.tasks.length > 0 || priorities.length === 0) return;
       const unknown = sources.map((source) =>

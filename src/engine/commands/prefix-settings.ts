@@ -22,9 +22,10 @@ export async function withAllPrefixes<A>(engine: Engine, decide: () => A): Promi
   for (let refreshedAt = 0; ; await refreshPrefixes(engine, silentLogger)) {
     const outcome = await engine.execute(() => {
       const changes = nextChange(engine) - 1;
-      // `changes` counts all changes of prefixes so far. If this server lacks some, returns that count, and the loop
-      // refreshes. If some are still missing after that refresh, the store has lost them, so `decide` runs anyway.
-      return slots.changes >= changes || refreshedAt === changes ? { answer: decide() } : changes;
+      const hasAllChanges = slots.changes >= changes;
+      // Changes that are still missing after a refresh were lost by the store, so another refresh would not help.
+      const hasRefreshed = refreshedAt === changes;
+      return hasAllChanges || hasRefreshed ? { answer: decide() } : changes;
     });
     if (typeof outcome === 'object') return outcome.answer;
     refreshedAt = outcome;

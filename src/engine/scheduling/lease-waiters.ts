@@ -29,8 +29,11 @@ export interface Waiter {
   readonly isPeer: boolean;
   /**
    * Tries to lease.
-   * @returns whether the waiter is done, and can be removed. A promise means that it is done, but its call must decide
-   * again, usually after a read. It resolves to whether the call has leased tasks
+   * @returns one of:
+   * - false: the waiter goes on waiting.
+   * - true: the waiter is done, and can be removed.
+   * - a promise: the waiter can be removed too, but its call must first try again, usually after a read. The promise
+   *   tells whether that try has leased tasks.
    */
   serve(): boolean | Promise<boolean>;
   /** Runs once, when the waiter is removed. */

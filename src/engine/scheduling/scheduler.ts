@@ -135,8 +135,8 @@ export class Scheduler {
     // decided. Otherwise each waiting call would wake, and hit the same cache miss.
     const undecided = async (topic: Topic, hasLeased: Promise<boolean>): Promise<void> => {
       if (await within(env, KNOBS.wokenCallMs, hasLeased, false)) offerAgain(topic);
-      // The woken call was too slow or leased nothing, so this wakes all of the topic's waiters once. With
-      // `offerAgain`, waiters that cannot lease from the topic could keep waking each other for ever.
+      // The woken call was too slow or leased nothing, so this wakes all of the topic's waiters once. It does not
+      // call `offerAgain` here, because waiters that cannot lease from the topic would then wake each other for ever.
       else if (topic.isServed && this.isLeasable(topic, null)) this.waiters.wakeFor(topic.name);
     };
     this.waiters = new LeaseWaiters({ woken: on.woken, offerAgain, toldPeer, undecided });

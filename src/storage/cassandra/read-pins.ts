@@ -21,7 +21,7 @@ interface Scope {
   readonly name: string;
   /** The oldest first. */
   readonly pins: Set<Pin>;
-  /** Null: the pins keep nothing. */
+  /** The data that stays in memory for the sake of these pins. Null: there is none. */
   kept: Kept | null;
 }
 

@@ -9,8 +9,8 @@ import { type ReadyInterval, readyIntervals, steadyTopics } from './readiness.ts
 /** The time that the scheduler may take to notice a ready task. */
 const KNOWN_AFTER_MS = 1_000;
 /**
- * How long a task must be ready before `noStarvation` counts the lease calls that skip it. With `KNOWN_AFTER_MS`, the
- * rule would check almost nothing, because few tasks wait a whole second.
+ * The rule `noStarvation` ignores tasks that have been ready for less than this. It is shorter than `KNOWN_AFTER_MS`,
+ * because few tasks wait a whole second, and the rule would check almost none.
  */
 const KNOWN_WHEN_CALM_MS = 150;
 

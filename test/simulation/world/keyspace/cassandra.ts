@@ -96,8 +96,9 @@ export class SimulatedCassandra {
     faults.late++;
     faults.count('late');
     const cancel = this.loop.after(ms, execute);
-    // Treats half of the late conditional writes as accepted by Paxos, so that the table's next serial read or
-    // conditional write finishes them first. The other half are still in the network, and later requests overtake them.
+    // A late conditional write is in one of two states, each with the same chance:
+    // - Paxos has accepted it (`#proposals`). The table's next serial read or conditional write applies it first.
+    // - It is still in the network, so later requests overtake it.
     if (conditionalOn !== undefined && faults.random.chance(0.5)) this.#proposals.set(execute, conditionalOn);
   }
 }
