@@ -32,7 +32,8 @@ export function enqueueAtOwners(
     const ownerOf = (topic: string): string => members.ownerOf(shardOf(topic, store.shards))?.name ?? 'nobody';
     const owners = new Set(Array.isArray(tasks) ? tasks.map((task) => ownerOf(String(task?.topic))) : []);
     const [owner = members.name] = owners;
-    // Each part looks up its owners again. So if a shard moves, only that part is retried.
+    // With several owners, splits the tasks into one part for each owner, and calls `enqueueAtOwners` for each part.
+    // Each part thus has its own retry loop. If a shard moves, the router retries only the part with that shard.
     const answer =
       owners.size <= 1
         ? router.named(owner, 'enqueueMany', [tasks, options])
@@ -44,9 +45,10 @@ export function enqueueAtOwners(
 }
 
 /**
- * Checks the owner's answer to a retried enqueue, and throws if the owner refused a task or the replacement of a task.
- * Passing that refusal on could mislead the publisher, because an earlier try may have stored the payload. For example,
- * the first try stores a task, and the retry is refused because the store is now full, or a worker has leased the task.
+ * Checks the owner's answer to a retried enqueue, and throws if the owner refused to store or to replace a task. The
+ * publisher would conclude from a refusal that nothing was stored, but an earlier try may have succeeded. Examples:
+ * - The first try stores a task. The owner refuses the retry, because the store is now full.
+ * - The first try replaces a task. The retry cannot replace the task again, because a worker has now leased it.
  * @throws QueueError `outcome-unknown`
  */
 function unlessRefused<T extends EnqueueResult | readonly EnqueueResult[]>(answer: Promise<T> | null) {

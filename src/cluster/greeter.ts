@@ -23,8 +23,9 @@ import { type Peer, type Peers, PeerUnreachableError, SLOW_PEER_MS } from './pee
 type Reply = readonly string[] | null;
 
 /**
- * After this server fails to greet a member, it names that member in its replies to joining servers (`answer`) for this
- * long. The time covers about two attempts to join. A member whose link is cut is named for as long as the cut lasts.
+ * How long this server reports a failed greeting to other servers. Its reply to a joining server (`answer`) lists the
+ * members that this server failed to greet. A member stays in that list for this long, or for as long as the link to
+ * the member is cut. The time covers about two attempts to join.
  */
 const MISSED_MS = 30_000;
 /**

@@ -136,9 +136,10 @@ export class HttpPeerTransport implements PeerTransport {
       headersTimeout: 0,
       bodyTimeout: 0,
     };
-    // Long polls get an unbounded pool, because one API key could fill a bounded pool and block all other keys. The
-    // number of long polls is still limited: by the limit on client requests while a call runs, and by
-    // `KNOBS.idleWatches` between lease calls.
+    // Long polls get an unbounded pool, because one API key could fill a bounded pool and block all other keys. Two
+    // other limits bound the number of long polls:
+    // - The limit on client requests bounds the polls that serve a running request.
+    // - `KNOBS.idleWatches` bounds the polls that stay open between lease calls (`ready-task-watch.ts`).
     const isLongPoll = isPeerMethod(method) && PEER_METHODS[method].waits !== undefined;
     const pool = isLongPoll ? unboundedPool(origin, options) : boundedPool(options);
     pools.set(key, pool);

@@ -70,8 +70,9 @@ type Ring = readonly (Source | null)[];
 /** One pass of a lease call over the servers that may have tasks for it. */
 interface Round {
   /**
-   * Whether the worker has left, or this server is stopping. The call then asks no further server, because it would
-   * have to release those tasks again. A release that comes too late costs each task an attempt.
+   * Whether the worker has left, or this server is stopping. The call then asks no further server, because it could not
+   * deliver more tasks, and would have to release them. If a lease runs out before its release arrives, the task loses
+   * an attempt.
    */
   isOver(): boolean;
   /** Identifies the call's topics and priorities. Calls with the same value share an entry in `#rotations`. */
@@ -139,9 +140,9 @@ export class LeaseFanOut {
     try {
       return await this.#running.track(this.#lease(request, selection, isStopped));
     } finally {
-      // If the topics have several owners, the long polls at peers stay open, so that the next call can skip peers
-      // without tasks. With a single owner, the polls are closed. Otherwise a new task could wake a poll that no call
-      // waits for, instead of a waiting worker.
+      // Keeps the watches (long polls at peers) open only if the topics have several owners. The next call can then
+      // skip the peers without tasks. With a single owner, an open watch could delay a task: the owner might report the
+      // task to this server, where no call waits, instead of to a server where a worker waits.
       const hasManyOwners = !isStopped() && selection.isWatched && countOf(this.#sourcesOf(request)) > 1;
       this.#selections.leave(selection, hasManyOwners);
     }
@@ -217,8 +218,9 @@ export class LeaseFanOut {
     let order = this.#rotate(round, sources);
     while (order.length > 0 && !(await this.#takeFrom(round, order[0]!, request))) {
       const rest = order.slice(1);
-      // While the call has no task, `#rotate` runs again, so the rotation also moves past the server that is asked
-      // next. Without this, a server that follows an empty one would get two turns: this call, and the next call.
+      // While the call has no task, advances the rotation for each server that the call asks. Example: the call begins
+      // at A, finds no task there, and leases from B. The next call must then begin at C. If the rotation had only
+      // moved past A, the next call would begin at B, and B would get two turns in a row.
       const unasked = sources.map((source) => rest.find((other) => other === source) ?? null);
       order = round.tasks.length > 0 ? rest : this.#rotate(round, unasked);
     }
@@ -244,9 +246,9 @@ export class LeaseFanOut {
     for (let tier = TIERS - 1; tier >= 0; tier--) {
       round.tier = tier;
       const withTasks = sources.map((source, index) => (ready[index]![tier] ? source : null));
-      // Requests this tier and all higher ones, although the higher tiers are already done. A topic at its rate or
-      // concurrency limit may be missing from the counts. If it allows a lease by now, its higher-priority tasks must
-      // come first (Q7).
+      // Asks for this tier and all higher tiers, although the loop has already passed the higher tiers. The counts in
+      // `ready` can omit a topic that was at its rate or concurrency limit. If that topic allows a lease by now, its
+      // tasks in higher tiers must come first (Q7).
       const fromTier = { ...request, priorities: (request.priorities ?? ALL_TIERS).filter((other) => other >= tier) };
       const expected = ready.reduce((sum, counts) => sum + (counts[tier] ?? 0), round.tasks.length);
       for (const source of this.#rotate(round, withTasks)) {
@@ -258,13 +260,15 @@ export class LeaseFanOut {
         if (await this.#takeFrom(round, source, fromTier)) return;
         if (round.tasks.length > before) leasedFrom.add(source);
       }
-      // Fewer tasks than `expected` can mean that a server withheld a task that is too large or must not be prefetched.
-      // The call then stops, so that lower tiers do not overtake that task. Exception: a call that has no task yet goes
-      // on if the worker has a free slot, so that the slot does not stay idle.
+      // Stops if the call got fewer tasks than the servers had counted. A server may have withheld a task that is too
+      // large or must not be prefetched, and tasks of lower tiers must not overtake that task.
+      // Exception: the call continues if it has no task yet and is not prefetch-only. The worker then has capacity to
+      // run a task now, and would otherwise stay idle.
       if (round.tasks.length < expected && (round.tasks.length > 0 || isPrefetchOnly(request))) return;
       if (!cutOffAt.includes(tier)) continue;
-      // A server reached `max` tasks in this tier, and did not count its lower tiers. Going on without those counts
-      // could break the priority order. So the call returns its tasks, or counts the lower tiers again if it has none.
+      // Each server counts from the highest tier down, and stops when its total reaches `max`. At least one server
+      // stopped in this tier, so its lower tiers are unknown. Continuing without those counts could break the priority
+      // order. So a call that has tasks returns them. A call without tasks asks the servers to count the lower tiers.
       const priorities = (request.priorities ?? ALL_TIERS).filter((other) => other < tier);
       if (round.tasks.length > 0 || priorities.length === 0) return;
       const unknown = sources.map((source) =>

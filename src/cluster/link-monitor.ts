@@ -82,7 +82,7 @@ export class LinkMonitor {
     await Promise.all([...this.#links.values()].filter((link) => !link.isPinging).map((link) => this.#ping(link)));
   }
 
-  /** Whether the peer has stopped answering. When the peer pings this server, the reply carries this value. */
+  /** Whether the peer has stopped answering. Replies to the peer's pings carry this value, to reveal a one-way cut. */
   isUnreachable(name: string): boolean {
     return this.#links.get(name)?.isUnreachable ?? false;
   }
@@ -97,8 +97,8 @@ export class LinkMonitor {
   }
 
   /**
-   * Whether this server reaches less than half of all servers, counting itself. If it reaches exactly half, it is in
-   * the minority when its link to the server whose name sorts first is cut.
+   * Whether this server reaches less than half of all servers, counting itself. In an even split, the server whose name
+   * sorts first breaks the tie: the half that cannot reach that server is the minority.
    */
   get isInMinority(): boolean {
     const names = [this.#self, ...this.#links.keys()].sort();

@@ -177,8 +177,9 @@ export class Membership {
 
   /** Replaces the session after its journal was closed. */
   async #rejoin(members: ShardManager): Promise<void> {
-    // Ignores the report unless `members` is the current session's shard manager. A session that is still starting
-    // loses nothing by this: its next heartbeat finds the journal closed, and calls `#rejoin` again.
+    // `members` is the shard manager that found its journal closed. Returns if that manager belongs to an old session,
+    // or to a session that is still starting. A starting session still rejoins later: its next heartbeat finds the
+    // journal closed, and calls `#rejoin` again.
     if (members !== this.session?.members || this.isStopped) return;
     const { keyspace, queue } = this.session;
     this.#isRejoining = true;

@@ -25,7 +25,7 @@ export class PoolShares {
   }
 
   /**
-   * Runs a call once its key is within its share.
+   * Waits until the API key's share of the pool has room for another connection, then runs the call.
    * @param signal aborts the wait, but not the call
    * @throws the signal's reason; any error of the call
    */

@@ -78,9 +78,10 @@ export function prefixCalls(self: Membership, router: Router): PrefixCalls {
 
     async drained(prefix, options) {
       if (!(await router.each('drained', [prefix, options])).every(Boolean)) return false;
-      // All servers have answered "drained", but at different times. A handler on one server may have enqueued a task
-      // on another that had already answered. One read of the counts could miss a task in the same way. So this reads
-      // the counts twice: both reads must be empty, and no task may have ended between them.
+      // All servers have answered "drained", but at different times, so a task may remain. Example: server A answers.
+      // Then a worker enqueues a task on A, and acks the last task on B. Then B answers.
+      // One read of the counts could miss a task in the same way. So this reads the counts twice. Both reads must be
+      // empty, and the numbers of done and dead tasks must not change between them.
       const [first, second] = [await topic(prefix), await topic(prefix)];
       return (
         isEmpty(first) && isEmpty(second) && first.done === second.done && first.counts.dead === second.counts.dead

@@ -19,8 +19,8 @@ import { retryMs } from './triggered-job.ts';
 const overdueMs = (): number => KNOBS.peerPollMs + PEER_TIMEOUT_MS;
 
 /**
- * In `Selection.cost`, a watch counts once for each this many characters of its filter, as JSON. So a long list of
- * topics costs more.
+ * The unit of `Selection.cost`. A watch costs the length of its filter as JSON, divided by this number and rounded up.
+ * For example, a filter of 600 characters costs 3. So a long list of topics costs more.
  */
 const CHARACTERS_PER_WATCH = 256;
 /**
@@ -72,19 +72,20 @@ export class Watch {
   }
 
   /**
-   * Whether the peer has no ready task, because a long poll is pending there. An overdue poll does not count, because
-   * its connection may be dead.
+   * Whether a long poll is pending at the peer. The peer answers the poll when it has a ready task, so a pending poll
+   * implies that the peer has none. Returns false for an overdue poll, because the poll's connection may be dead.
    */
   get isQuiet(): boolean {
     return this.#askedAt !== null && this.#env.monotonic() - this.#askedAt < overdueMs();
   }
 
   /**
-   * The peer's highest tier with ready tasks. Null: it is unknown, so the caller must ask the peer.
+   * The peer's highest tier with ready tasks. Null: the tier is unknown, so the caller must ask the peer.
    *
-   * The tier is known only if the last lease call found enough tasks in it, and no higher tier can have got tasks
-   * since. The latter is certain if the selection has no higher tier, or if the long poll on the higher tiers
-   * (`#above`) is still pending.
+   * Returns the tier that `noteBacklog` recorded, but only if no higher tier can have received tasks since. That holds
+   * in two cases:
+   * - The selection has no higher tier.
+   * - The long poll on the higher tiers (`#above`) is still pending.
    */
   get backlogTier(): number | null {
     const tier = this.#backlogTier;
@@ -292,7 +293,7 @@ export class Selections {
     return fits();
   }
 
-  /** Records what an idle selection costs of the budget. A cost of 0 removes the selection from `#idle`. */
+  /** Records how much of `KNOBS.idleWatches` an idle selection uses. A cost of 0 removes the selection from `#idle`. */
   #setIdleCost(selection: Selection, cost: number): void {
     this.#costs.add(selection.filter.key?.id, cost - (this.#idle.get(selection) ?? 0));
     if (cost === 0) this.#idle.delete(selection);

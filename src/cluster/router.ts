@@ -86,8 +86,9 @@ export class Router {
       const [left, signal] = swapSignal(method, afterWaiting(method, args, env.monotonic() - startedAt), ending.signal);
       const removeListener = whenOver(env, null, signal, () => ending.abort());
       const calls = members.owners.map((owner) => this.#shareOf(owner, method, left as ArgsOf<M>, null));
-      // If one call fails, aborts the others and waits for them to end. Otherwise a long poll would keep running
-      // without counting against the request limits (Q10), and a write could apply after its own retry.
+      // If the call to one owner fails, aborts the calls to the other owners, and waits for them to end. Otherwise:
+      // - A long poll would outlive the client's request, so the limits on requests would no longer count it (Q10).
+      // - A write that is still running could apply after the retry of that write.
       const all = await Promise.all(calls).finally(() => {
         removeListener();
         ending.abort();
@@ -102,9 +103,10 @@ export class Router {
 
   /**
    * Runs a bulk call, such as a redrive or a purge, at each owner for that owner's shards. If an owner fails, the
-   * router retries only its shards, so healthy owners do not repeat their work.
-   * @param next returns the arguments for the next owner, or null to stop. It gets the `answers` so far. `isPartial`
-   *   says that an owner has failed on a quarantined topic, so that owner's changes are missing from `answers`
+   * router retries only that owner's shards, so healthy owners do not repeat their work.
+   * @param next returns the arguments for the next owner, or null to stop. It receives:
+   *   - `answers`: the answers of the owners so far
+   *   - `isPartial`: true if an owner has failed on a quarantined topic. `answers` then lacks that owner's changes
    * @param order use `parallel` only for a repeatable call whose arguments do not depend on earlier answers
    * @throws QueueError `topic-damaged` if an owner fails on a quarantined topic. The other owners run the call first
    * @throws QueueError `outcome-unknown` if the call fails after an owner has made changes
@@ -206,9 +208,11 @@ export class Router {
       if (isLong && swapSignal(method, args)[1]?.reason === UNWANTED) throw UNWANTED;
       const mayRetry = !this.#self.isStopped || (method === 'settle' && this.#self.isDraining);
       if (!mayRetry) return fail(new QueueError('shutting-down'));
-      // Gives up when one outage has lasted `ownerWaitMs`. A long poll or bulk call can run through several outages, so
-      // `outage` is reset if a working owner probably served the call in between. The signs are that this attempt began
-      // after a change of owners, and ran longer than `PEER_TIMEOUT_MS` before it failed.
+      // Gives up when one outage (a time without an owner that answers) has lasted `ownerWaitMs`. A long poll or bulk
+      // call can outlast several outages, and each outage gets the full time. For such a call, a failed attempt starts
+      // a new outage if both of these hold, which suggests that a working owner served the attempt for a while:
+      // - The owners changed between the previous outage's first attempt and this attempt.
+      // - This attempt ran longer than `PEER_TIMEOUT_MS`.
       const wasServed = isLong && env.monotonic() - startedAt > PEER_TIMEOUT_MS;
       if (outage === null || (wasServed && ownerChanges > outage.ownerChanges))
         outage = { since: env.monotonic(), ownerChanges };

@@ -73,7 +73,7 @@ export class ShardManager {
   #view: View = { servers: [], unreadable: new Set(), shards: [] };
   /** The servers, live or dead, that the last poll has passed to `detector.observe`. */
   #observed: readonly Server[] = [];
-  /** The answers of `termOf`: for each server's name, when it last took over a shard. */
+  /** Each owner's term, by server name: the last time that the owner got one of its shards. See `termOf`. */
   readonly #terms = new Map<string | null, number>();
   #address: string | null = null;
   #state: JoinState = 'new';
@@ -239,9 +239,9 @@ export class ShardManager {
   }
 
   /**
-   * All shards, except the shards of owners whose journal is unreadable. An excluded shard cannot move until a quorum
-   * of that journal's replicas answers again. If it were included, it would keep this server from being ready, and keep
-   * other shards from moving.
+   * All shards, except those whose owner's journal is unreadable. Such a shard cannot move until a quorum of the
+   * journal's replicas answers again. So the readiness check and the shard plan ignore the shard. Otherwise this server
+   * would stay "not ready", and the plan would wait for that shard's failover instead of rebalancing the other shards.
    */
   get #availableShards(): readonly Shard[] {
     const { shards, unreadable } = this.#view;
@@ -360,8 +360,9 @@ export class ShardManager {
   }
 
   /**
-   * Whether this server must let another server, `owners[0]`, rejoin the cluster first. After a network partition, all
-   * servers may have withdrawn. Then `owners[0]` rejoins first, and the others wait until it has an address again.
+   * Whether this server must wait for another server to rejoin the cluster first. After a network partition, all
+   * servers may have withdrawn their addresses. The first server in `owners` then rejoins first. The other servers wait
+   * until a peer has announced an address.
    */
   get #awaitsFirstJoin(): boolean {
     const [first] = this.owners;

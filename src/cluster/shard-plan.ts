@@ -47,9 +47,10 @@ export function plan(
   // The loop gives shards away from the end of this list, so shard 0 goes last. Moving shard 0 costs the most, because
   // it also holds the schedules, the API keys and the settings of prefixes.
   const own = shards.filter(({ owner }) => owner === self);
-  // Simulates the moves of all servers, one shard at a time, but records only this server's moves in `give`. The other
-  // servers' moves matter: without them, every server would give half of its shards to a new server. The drawback: if
-  // one server cannot make its moves, no other server makes up for it, and the shares stay uneven.
+  // Simulates the moves of all servers, one shard at a time, but records only this server's moves in `give`.
+  // Example: A and B have 16 shards each, and C joins. If A and B ignored each other's moves, each would give C 8
+  // shards instead of about 5. The drawback: if A cannot give its shards away, B does not give more, so the shares
+  // stay uneven.
   while (own.length > 0) {
     // If this server may not own shards, it is missing from `counts`. It then gets an infinite load, so that it gives
     // all its shards away.

@@ -18,8 +18,9 @@ import type { Router } from './router.ts';
 import { untilWritten, writtenVersion } from './until-written.ts';
 
 /**
- * How long a read waits for the owner of shard 0 before it falls back to the tables. Two such reads must fit into the
- * two seconds that the keyring allows for a refresh.
+ * How long a read waits for the owner of shard 0 before it falls back to the tables. A refresh of the keyring can make
+ * two reads, `readKeysVersion` and then `readKeys`. Both must fit into the two seconds that a call waits for a refresh
+ * (`STORE_TIMEOUT_MS` in `api/keys.ts`).
  */
 const OWNER_MS = 400;
 /** The minimum version of a revoked key's row: the creation writes version 1, and the revocation adds 1. */

@@ -8,10 +8,11 @@
  * key's writes with a lower epoch. They learn the floor from the retry, or from the next ping. Each key has its own
  * floor, so that a key that aborts its calls cannot starve the writes of other keys (Q10).
  *
- * Floors miss one case: the shard moves, the retry goes to the new owner, and the caller exits. The former owner then
- * never learns the floor, and would accept the late write if the shard moved back. So a write also carries a *term*:
- * the time at which the peer last got a shard, as far as the caller knows (`since` in the table `shard`). The peer
- * refuses the write if it has regained a shard after that time.
+ * Floors miss one case. A write to peer A gets no answer, the shard moves to B, the retry goes to B, and the caller
+ * exits. A then never learns the floor. If the shard moves back to A, A would accept the late write.
+ *
+ * So a write also carries a *term*: the time at which the receiving peer last got a shard, as far as the caller knows
+ * (`since` in the table `shard`). The peer refuses the write if the peer has regained a shard after that time.
  *
  * A first try may still be running at the peer when its retry arrives. The retry waits for the first try to end.
  * Otherwise the first try could finish last, and overwrite a later write.
@@ -98,7 +99,7 @@ export class WriteFence {
   /**
    * Runs a write that `receive` has admitted. A retry first waits for earlier tries that are still running.
    * @param subject identifies the write. All its tries must pass deeply equal values
-   * @throws QueueError `not-owner` if the caller gives up on this try meanwhile
+   * @throws QueueError `not-owner` if the calling server gives up on this try while the try waits for earlier ones
    */
   async run<T>([caller, key, epoch]: Stamp, subject: unknown, write: () => Promise<T>): Promise<T> {
     const name = `${caller}/${key}`;

@@ -83,9 +83,9 @@ export class DerivedState implements StateObserver {
 
   onTopicChanged(topic: Topic): void {
     this.#engine.leases.recharge(topic);
-    // Skips the scheduler while `indexEntries` is updating, because that changes no task. A parked topic is never
-    // skipped: the feeder may have missed it in the outdated index. `scheduler.update` then unparks the topic, or makes
-    // the feeder search again.
+    // Skips the scheduler if only the topic's index entries have changed (`isUpdating`), because the tasks are the
+    // same. A parked topic is the exception, because the feeder may have missed the topic while its index entry was
+    // outdated. `scheduler.update` then unparks the topic, or makes the feeder search again.
     if (topic.isParked || !this.#engine.indexEntries.isUpdating) this.#engine.scheduler.update(topic);
   }
 

@@ -256,7 +256,8 @@ export class EngineQueue extends QueueBase implements Queue {
   }
 
   /**
-   * Adds a lease call to the list of workers while the call waits only for tasks of other servers.
+   * Makes the list of workers (`queries/workers.ts`) show a lease call as waiting. The cluster uses it for a call that
+   * waits only for tasks of other servers, because this server's scheduler does not know such a call.
    * @returns a function that removes the call from the list
    */
   listAsWaiting(request: LeaseRequest): () => void {

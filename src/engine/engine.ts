@@ -179,7 +179,7 @@ export class Engine {
   readonly memory: MemoryBudget;
   readonly purges = new RunningPurges();
   readonly leases = new LeaseIndex();
-  /** The lease calls that wait at this server only for tasks of its peers. The list of workers shows them. */
+  /** The lease calls that wait here, but only for topics that other servers own. The list of workers shows them. */
   readonly waitingForPeers = new Set<CheckedLease>();
   /** The number of lease calls that wait for rows of each topic (`lease-read-ahead.ts`). */
   readonly leaseMisses = new Map<string, { count: number }>();
@@ -205,7 +205,10 @@ export class Engine {
   readonly logFailedRead: EngineListeners['readFailed'];
   /** Logs that the rows of some topics are unavailable, and makes lease calls skip those topics for a moment. */
   readonly backOff: (error: TopicsUnavailableError) => void;
-  /** The end of the last interval without any activity. The history recorder stores no row for such an interval. */
+  /**
+   * The end of the last interval in which the history recorder saw no activity. The recorder stores nothing for such an
+   * interval. This time keeps the gap from counting as an outage.
+   */
   idleUntil = 0;
   readonly #writeWindow = new WriteWindow(this);
   readonly #backpressure = new Backpressure(this);
@@ -433,10 +436,10 @@ export class Engine {
   }
 
   /**
-   * Like `execute`, for one step of long work on a topic. The step first waits for its turn in the step scheduler
-   * (Q10).
-   * On a remote store, the step also waits for room in the write window. It also needs a new turn after each load,
-   * because a remote store answers only after the previous turn is over.
+   * Like `execute`, for one step of long work on a topic. The step first waits for a turn in the step scheduler (Q10).
+   *
+   * On a remote store, the step also waits for room in the write window. After a cache miss, the step waits for a new
+   * turn, because its old turn has ended by the time that the remote store returns the rows.
    */
   async step<A>(topic: string, decide: () => A, maxBytes?: number): Promise<A> {
     await this.steps.turn(topic);
@@ -506,8 +509,9 @@ export class Engine {
     const eviction = this.state.residents.handOver(isLost, KNOBS.evictionsPerTurn);
     const evictSome = (isFirstStep = false): void => {
       if (!eviction.next().done) this.env.soon(evictSome);
-      // Wakes all waiting lease calls when the eviction is done. A lease call checks only the first few ready topics.
-      // If those were all hidden topics of lost shards, the call went to sleep although other topics had tasks.
+      // Wakes all waiting lease calls after an eviction that took several steps. Between the steps, hidden topics were
+      // still among the ready topics. A lease call checks only the first few ready topics, so it may have seen only
+      // hidden ones, and begun to wait although other topics had tasks.
       else if (!isFirstStep) this.scheduler.waiters.wakeAll();
     };
     evictSome(true);
@@ -568,8 +572,10 @@ export class Engine {
 
   /**
    * Schedules another commit, to serve the woken lease calls that `#beforeSend` had no room or time for. `sendNow`
-   * sends that commit before other calls can fill it. `#isServePending` allows only one such commit at a time.
-   * Otherwise their number could keep growing, because each of them may schedule the next (Q10).
+   * sends that commit before other calls can fill it.
+   *
+   * `#isServePending` allows only one pending callback. Every commit may call this method, so without the flag the
+   * number of pending callbacks could keep growing (Q10).
    */
   #serveSoon(): void {
     if (this.#isServePending) return;
@@ -592,8 +598,8 @@ export class Engine {
     // slow and free little. So the eviction gives up once it has had to keep `KNOBS.stepRows` topics.
     const maxKept = this.commits.isFailing ? KNOBS.stepRows : Number.POSITIVE_INFINITY;
     residents.evict(this.commits.oldestInFlight, true, maxKept);
-    // Memory can still be over budget, because running calls pin their rows in the cache. Eviction runs only after
-    // commits, so the end of the oldest pin starts a commit to evict again.
+    // Memory can still be over budget, because running calls pin their rows in the cache. If so, this evicts again when
+    // the oldest pin is released. It starts a commit for that purpose, because eviction runs only after commits.
     const pin = residents.isOverBudget ? residents.cache.oldestPin : undefined;
     if (pin !== undefined) pin.onEnd = () => void this.commits.join();
   }

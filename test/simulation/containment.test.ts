@@ -401,7 +401,8 @@ test.each([7, 70])('%d payloads that neither their partition nor a record can ta
   inCluster({ ...CLUSTER, servers: 1, ...ROOMY }, async ({ queue, loop, data }) => {
     await fill(queue, [TOPIC]);
     data.hasQuorum = (token) => token !== tokenOfRow(wideTableOf('task'), { topic: TOPIC, segment: 0 });
-    // A journal record escapes each quotation mark twice, to four bytes. So these payloads do not fit into a record.
+    // Each quotation mark takes four bytes in a journal record, because it is escaped twice as JSON. So these payloads
+    // take 14 MB together, which exceeds the size limit of a record.
     const tasks = Array(count).fill({ payload: '"'.repeat(3_500_000 / count) });
     const refusal = queue.enqueue(TOPIC, tasks).catch(({ code }) => code);
     await loop.sleep(1_000);

@@ -1,4 +1,4 @@
-/** A crawl leaves a few dead letters in each of very many topics. A walk over them must not wait for each topic in turn. */
+/** A redrive or discard of dead letters in very many topics, as after a crawl, must not wait for a commit per topic. */
 import { expect, test } from 'vitest';
 import type { Queue } from '../../src/api/queue.ts';
 import { fill, namesOf } from '../engine/support/parking.ts';

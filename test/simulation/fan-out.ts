@@ -17,8 +17,8 @@ export interface FanOut {
   /** The mean number of calls for a task, if workers wait at only two servers. Most tasks then cross servers. */
   readonly atTwo: number;
   /**
-   * How long a new task takes to reach the only waiting worker. The workers at all other servers have just stopped
-   * waiting. So those servers still poll the topic's owner, although they have no worker for the task.
+   * How long a new task takes to reach the only waiting worker. Each other server had a waiting worker until just
+   * before. Those servers still poll the topic's owner, but have no worker left to take the task.
    */
   readonly pastBusyMs: number;
   /** The mean number of calls for a lease by priority and its ack, while each server has a backlog. */

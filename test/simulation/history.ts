@@ -55,7 +55,7 @@ export interface Calls {
     args: { topic: string; id: string; change: { priority?: number; delayMs?: number } };
     value: TaskInfo;
   };
-  /** `perTopicCalls` splits a call on a prefix into one call per topic, and sets `prefix` to the original target. */
+  /** `perTopicCalls` copies a call on a prefix for each matching topic. Only those copies have `prefix`. */
   configure: { args: { topic: string; patch: SettingsPatch; prefix?: string }; value: null };
   purge: { args: { topic: string }; value: null };
   redrive: { args: { topic: string; request: RedriveRequest }; value: RedriveResult };

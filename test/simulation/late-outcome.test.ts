@@ -28,8 +28,8 @@ test('a schedule fires if it is set during its deletion, and that commit succeed
   inCluster(CLUSTER, async ({ queue, loop, cassandra: { outages, beforeRequest, faults } }) => {
     await queue.setSchedule('s', { topic: 't', pattern: '0 0 1 1 *', payload: 1 });
     faults.delay = () => 5;
-    // Gives each commit a journal record of its own. So the listener below can get a deletion committed after
-    // `setSchedule` has read the schedule, but before it has changed the schedule.
+    // Gives each commit its own journal record, so that the listener below sees each commit as a separate request.
+    // The listener times `deleteSchedule` to commit after `setSchedule` reads the schedule, but before it writes.
     setKnobs({ recordBytes: 1 });
     let commits = 0;
     beforeRequest.add((_sender, proposal) => {

@@ -11,7 +11,7 @@ const TOPICS = Array.from({ length: 20 }, (_, index) => `t${index}`);
 /** A topic in shard 0, which is the last shard that a server gives away. */
 const TOPIC = TOPICS.find((name) => shardOf(name, SHARDS) === 0)!;
 
-/** Leases a task for five seconds on a single server, and checks the count of leases after the story. */
+/** Leases a task for 5 s on a single server, and runs `story`. Then checks that the lease has lasted or has run out. */
 const expectLeaseTo = (fate: 'last' | 'run out', story: Story) =>
   inCluster({ servers: 1, shards: SHARDS, timeScale: 1_000, topicBytes: 2 ** 30 }, async (cluster) => {
     const { loop, queue } = cluster;

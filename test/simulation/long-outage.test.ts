@@ -1,4 +1,4 @@
-/** Changes stay in memory until the database has them. So a server must refuse them during a long outage (Q10). */
+/** During a long outage of the database, a server must refuse new changes, or they would fill its memory (Q10). */
 import { expect, test, vi } from 'vitest';
 import type { LeasedTask } from '../../src/api/queue.ts';
 import { shardOf } from '../../src/core/message-keys.ts';

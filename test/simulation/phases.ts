@@ -78,8 +78,9 @@ export class Phases {
     const keeper = scenario.schedule === null ? null : new ScheduleKeeper(scenario.schedule, this.#world);
     await keeper?.create();
     this.setup = servers.calls.map(({ n }) => n);
-    // Configures the prefixes only after `this.setup` is recorded. Their limits hold tasks back, so the rules on prompt
-    // delivery must skip their topics. Those rules skip each topic that is configured after the setup.
+    // Configures the prefixes after `this.setup` is recorded, so that these calls do not count as setup. The rules on
+    // prompt delivery skip each topic that is configured after the setup (`steadyTopics`). They must skip the topics of
+    // these prefixes, because the prefixes' limits hold ready tasks back.
     for (const { name, patch } of scenario.prefixes) await inspector.configureWithRetry(name, patch);
 
     this.#faults.rates = scenario.rates;

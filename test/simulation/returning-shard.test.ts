@@ -78,7 +78,8 @@ test('a purge of a prefix', () => {
 
 test('Q1: the late first try of a purge, whose caller has retried it at the next owner and stopped', () =>
   inCluster({ ...CLUSTER, servers: 3, shards: 3 }, async ({ loop, servers, network }) => {
-    // Uses topics of the highest shard. Servers give that shard away first, so it returns to `owner` after the cut.
+    // The test needs a shard that leaves `owner` while its links are cut, and returns afterwards. Shard 2 does: it is
+    // the highest shard, and its next owner gives the highest shard away first.
     const topics = TOPICS.filter((topic) => shardOf(topic, 3) === 2);
     await fill(servers.running[0]!.queue, topics);
     const owner = servers.running.find(({ queue }) => queue.status().ready > 0)!;
@@ -232,7 +233,8 @@ test('a hand-over between the refusal of a commit and its rollback loses no task
     await loop.sleep(3_000);
     const engine = heartbeats.mock.contexts.at(-1) as EngineQueue;
     const task = { payload: 1, messageId: 'm' };
-    // Caches that the message id is free, so that the enqueue below is decided at once.
+    // Looks up the message id, so that the server caches that the id is free. The enqueue below then has no cache miss,
+    // and the engine decides it at once.
     await expect(queue.taskByMessageId('t', 'm')).rejects.toThrow();
     const configuring = engine.configure('t', { maxAttempts: 4 });
     vi.spyOn(DatabaseClock.prototype, 'vouch').mockReturnValueOnce(false);

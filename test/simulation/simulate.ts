@@ -146,8 +146,8 @@ function watchStore(world: World, deployment: Deployment, random: Random, over: 
   const { loop, scenario, servers } = world;
   const found: string[] = [];
   const check = async (): Promise<void> => {
-    // The periodic checks end with the faults. `Phases` later runs `deployment.check` once more, without the quota
-    // check.
+    // Stops checking once the faults have ended. `Phases` later runs `deployment.check` once more, but not
+    // `exceededQuotas`.
     if (over() || world.quiet || found.length > 0) return;
     const at = loop.now.toFixed(0);
     const findings = [...exceededQuotas(deployment.tables, scenario), ...(await deployment.check())];

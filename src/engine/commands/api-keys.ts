@@ -15,8 +15,8 @@ const withApiErrors = <T>(call: () => Promise<T>): Promise<T> =>
 
 /**
  * Stands in for an API key whose row is damaged, so that all other keys still work. It admits no caller, because no
- * secret matches its hash. It is not marked as revoked: if it were the only key, the server would have no valid key
- * left, and might admit all callers.
+ * secret matches its hash. Do not mark it as revoked: if the store has no valid key, a loopback server may start
+ * without authentication (`mustHaveNoKey` in `serve.ts`). Damage to the only key would then admit all callers.
  */
 const DAMAGED_KEY: Omit<KeyRow, 'id'> = {
   ...{ name: 'damaged', description: 'The stored key is unreadable. Revoke it, and create a new one.' },
@@ -49,10 +49,10 @@ export function apiKeys(engine: Engine): KeyStore {
     readKeys: () =>
       withApiErrors(async (): Promise<StoredKeys> => {
         const version = await readVersion();
-        // `confirm` runs after each page. If the keys have changed since `version` was read, the page may hold
-        // uncommitted changes, so `confirm` waits for their commit. Without this, a keyring could cache changes that
-        // are then rolled back. The keyring would never reload, because the rollback restores the version that the
-        // keyring has.
+        // `confirm` runs after each page. If the keys have changed since `version` was read, the page may show a change
+        // that is not durable yet. `confirm` then waits for that commit, and throws if the store refuses it.
+        // Without `confirm`, the keyring could cache the refused change under `version`. The rollback would restore the
+        // same `version`, so the keyring would see no reason to reload.
         const confirm = () => engine.execute(latestVersion, (latest) => latest !== version);
         return { version, keys: await keysIn(store, confirm) };
       }),

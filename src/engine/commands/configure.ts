@@ -49,8 +49,9 @@ function patched(own: Own, all: TopicSettings, inherited: TopicSettings, patch: 
   const next = merged(own, checkSettings(all, inherited, patch));
   if (patch.ifOwn === undefined) return next;
   const changed = differences(own, merged(own, checkChanges(patch.ifOwn, '/ifOwn')));
-  // `ifOwn` holds the settings that the caller expects, and `changed` names those that have another value now. Any such
-  // difference is a conflict, unless the patch would change nothing. So a caller can repeat it after a lost answer.
+  // `ifOwn` holds the settings that the caller expects. `changed` names the settings that have another value now.
+  // A difference is a conflict, unless the patch would change nothing. That exception lets a caller repeat a successful
+  // call whose answer was lost.
   if (changed.length > 0 && differences(own, next).length > 0)
     throw new QueueError('settings-conflict', `Another call has changed ${changed.join(', ')} meanwhile.`);
   return next;

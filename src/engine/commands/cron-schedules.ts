@@ -71,9 +71,8 @@ export async function setSchedule(
   checkScheduleName(name);
   const topic = checkTopic(input.topic);
   const settings = await settingsOf(engine, topic);
-  // The topic's setting `bands` may have changed, and no longer allow the schedule's stored priority. A call that
-  // pauses the schedule may still pass that priority. Otherwise it would be refused, and the schedule would keep
-  // firing.
+  // Accepts the schedule's stored priority in a call that pauses the schedule, even if the topic's setting `bands` no
+  // longer allows that priority. Otherwise the validation would refuse the call, and the schedule would keep firing.
   const hasStoredPriority = (): boolean => state.get('schedule', { name })?.priority === input.priority;
   const isPause = input.paused === true && input.priority !== undefined && (await engine.execute(hasStoredPriority));
   await engine.topicScan.checkedPause(topic);
@@ -222,8 +221,9 @@ async function fireLocked(engine: Engine, name: string, log: QueueLogger): Promi
       log.warn({ schedule: name, code: refused.code }, 'refused to enqueue the task of a schedule');
     }
     const retryReason = refused === undefined ? null : reasonToRetry(refused, row, due.times[0]! < now - RETRY_MS);
-    // If a refused firing will be retried, records only the firings before it as done. Without that record, the retry
-    // would repeat them too. If the schedule's topic had changed by then, no message id would deduplicate them.
+    // If a refused firing will be retried, records only the firings before it as done. Recording them keeps the retry
+    // from enqueuing them again. Message ids alone would not prevent that: they are unique only within a topic, and the
+    // schedule may get another topic before the retry.
     const results = retryReason === null ? answers : answers.slice(0, answers.indexOf(refused!));
     if (retryReason !== null && results.length === 0) return postpone(engine, row, retryReason);
     const missed = due.missed + results.filter(({ id }) => id === null).length;
@@ -315,9 +315,9 @@ async function inFittingParts(
   if (results !== null) return results;
   const [first, second] = halvesOf(tasks);
   const head = await inFittingParts(first, send);
-  // If the first half has met a full store or topic, gives the second half the same refusal without sending it. If the
-  // schedule retries, it records only the firings before that refusal. A later firing would be enqueued, but not
-  // recorded.
+  // If the first half was refused because the store or topic is full, gives the second half the same refusal without
+  // sending it. Before a retry, `fireLocked` records only the firings that precede the refused one. So if the second
+  // half were sent and accepted, its tasks would be enqueued, but not recorded as fired.
   const full = head.find((result) => 'code' in result && ['store-full', 'topic-full'].includes(result.code));
   return [...head, ...(full === undefined ? await inFittingParts(second, send) : second.map(() => full))];
 }
@@ -379,8 +379,8 @@ function stateAfterChange(
 function taskOf(row: ScheduleRow, at: number): TaskInput {
   const own = firingMetadata(row.name, at);
   return {
-    // `JsonText` passes the stored JSON on without parsing it. Parsing time is normally limited by the budget of the
-    // caller's API key, but a firing has no caller (Q10).
+    // `JsonText` passes the stored JSON on without parsing it. No budget would limit the time for parsing here, because
+    // such budgets belong to API keys, and a firing has no API key (Q10).
     payload: typeof row.payload === 'string' ? (new JsonText(row.payload) as never) : row.payload,
     messageId: firingId(row, at),
     metadata: { ...metadataOf(row), ...own },

@@ -78,8 +78,8 @@ export async function walkDeadLetters(
     await allFinished(Array.from({ length: limit === undefined ? KNOBS.walkedTopics : 1 }, walkSome));
   };
   try {
-    // Throws the first failure. Reports it as `outcome-unknown` if a step has changed letters, or if a parallel step
-    // has failed with an unknown outcome.
+    // Several topics are walked in parallel, and only the first failure is thrown. That failure becomes
+    // `outcome-unknown` if the walk has changed letters, or if one of the later failures has an unknown outcome.
     await acrossTopics(engine, walkAll, () => changed > 0 || failures.slice(1).some(isOutcomeUnknown));
   } finally {
     if (changed > 0) engine.queryCache.clearBelow(begin!);
@@ -113,8 +113,9 @@ async function withReason(engine: Engine, page: readonly KeyOf<'task'>[], reason
   };
   while (matches.length < page.length) {
     await steps.turn(page[0]!.topic);
-    // Waits for a commit if a letter matches, because the letter may not be durable yet. If it were rolled back, a
-    // letter with another reason could get its id, and the walk would change that letter by mistake.
+    // If a letter matches, waits for a commit, so that the letter is durable before the walk relies on its key. A
+    // rollback could otherwise remove the letter, and free its id for a new letter with another reason. The walk would
+    // then change the new letter by mistake.
     matches.push(...(await engine.execute(examineSlice, (slice) => slice.includes(true))));
   }
   return page.filter((_, index) => matches[index]);

@@ -176,8 +176,9 @@ function load(
 }
 
 /**
- * Serializes an invalid task's payload for the checksum, in the same form as a valid task's. The topic's settings may
- * change, so that the same task is valid when the producer retries. Both tries must have the same checksum.
+ * Serializes an invalid task's payload for the checksum, in the same form as a valid task's payload. A task must have
+ * the same checksum when the producer retries the call. By then, a change of the topic's settings may have made the
+ * task valid.
  */
 function textOf({ payload }: TaskInput): Payload {
   try {

@@ -54,8 +54,8 @@ export interface Call {
    */
   readonly isTopicFull?: boolean;
   /**
-   * Whether the call is a retry, and names no producer (see `receipts.ts`). Only message ids can then detect the tasks
-   * of an earlier try.
+   * Whether the call is a retry that only message ids can deduplicate. False for a retry that carries a producer's
+   * name, because the stored result of that producer's last call deduplicates it (`receipts.ts`).
    */
   readonly isRetry: boolean;
 }
@@ -63,9 +63,10 @@ export interface Call {
 /** An upper bound for the time a server spends on retrying a call: the first try, a failover, and the second try. */
 const RETRY_SPAN_MS = 120_000;
 /**
- * How long after its first try `checkRetry` still accepts the enqueue of a schedule's task. The limit is long, because
- * two servers' clocks can differ by hours after the database's clock was set back. Within the limit, an enqueue cannot
- * create a duplicate, because the message ids of these tasks are kept for at least a day.
+ * Replaces `RETRY_SPAN_MS` for the tasks that a schedule enqueues: `checkRetry` accepts their retries for almost a day.
+ * A short limit could refuse a prompt retry, because `firstTriedAt` may come from another server's clock. Two servers'
+ * clocks can differ by hours after the database's clock was set back. The long limit is safe, because the message ids
+ * of these tasks stay taken for at least a day (`FIRING_WINDOW_MS`).
  */
 const FIRING_SPAN_MS = FIRING_WINDOW_MS - RETRY_SPAN_MS;
 const OPTIONS: ReadonlySet<string> = new Set<keyof EnqueueOptions>(['idempotencyKey', 'firstTriedAt']);
@@ -273,8 +274,8 @@ function messageRow({ state }: Engine, topic: Topic, messageId: string, { onDupl
     state.put('message', row, changed(row, { generation: topic.generation }));
     row = state.get('message', key);
   }
-  // A held task (see `HELD`) waits for the task that `row.heldBy` names. If a purge has freed the message id, this ends
-  // that wait now. The new task will overwrite `row.heldBy`, and the held task would then wait for ever.
+  // Clears `row.heldBy` if a purge has freed the message id. That column names the earlier task for which a debounced
+  // task has to wait (see `HELD`). A freed id no longer makes any task wait.
   if (row?.heldBy != null && row.generation < topic.generation) {
     endHold(state, messageId, row, now);
     row = state.get('message', key);

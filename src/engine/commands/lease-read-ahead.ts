@@ -17,8 +17,8 @@ import { type Log, type Topic, taskIn } from '../state/topic.ts';
 import { logsInOrder, uncachedRetries } from './lease.ts';
 
 /**
- * Runs the decision of a lease call, and counts its cache misses.
- * @param decide gets the number of loads so far
+ * Runs the decision of a lease call. Reports each cache miss to `countMiss`, which may start a read-ahead.
+ * @param decide the decision. Its argument is the number of earlier runs: 0 at first, 1 after one cache miss, and so on
  * @throws the errors of `Engine.execute`
  */
 export async function executeLease(

@@ -60,8 +60,9 @@ interface Call {
   /** The number of purged or expired tasks that the call has ended. */
   ended: number;
   /**
-   * The work that the call has spent on skipping, as a number of rows. Skipping a long run of settled tasks counts as
-   * `KNOBS.stepRows` rows. Each call of `skipUnleasableLog` counts as one.
+   * The cost of the call's skipping, in rows. The call stops when `ended + skipped` reaches `KNOBS.stepRows`.
+   * - Skipping a long run of settled tasks adds `KNOBS.stepRows`, so the call stops at once (see `nextTask`).
+   * - Skipping an inconsistent log adds 1 (see `skipUnleasableLog`).
    */
   skipped: number;
   /** The last topic in which the call has ended or skipped tasks. */
@@ -103,7 +104,7 @@ export function lease(engine: Engine, asked: CheckedLease, loads = 0): readonly 
   const request = withinKeyShare(engine, asked);
   const { env, state, scheduler, feeder } = engine;
   if (engine.commits.isSilent) {
-    // Leases nothing while the store counts as down. The lease could run out before it is stored and reaches the
+    // Leases nothing while the store confirms no commits. A lease could run out before it is stored and reaches the
     // worker.
     if (request.waitMs === 0) throw new QueueError('store-unavailable');
     return [];
@@ -261,8 +262,9 @@ function takeByTier(engine: Engine, call: Call, width: number): boolean {
     chargeCleaning(engine, call, selection);
     // Stops if a task of this tier was too large or could not be prefetched. Lower tiers must not overtake it.
     if (topics.some((topic) => call.shares.get(topic)?.isDeclined)) break;
-    // Also stops if this tier may have ready topics beyond the first `width`, which lower tiers must not overtake. That
-    // can happen when the tried topics had only tasks to end or skip (`call.cleaned`), and so did not fill the call.
+    // Also stops if the call has tried `width` topics, and has ended or skipped tasks (`call.cleaned`). The tried
+    // topics may have had nothing to lease, while further topics of this tier have ready tasks. Lower tiers must not
+    // overtake those tasks.
     if (topics.length === width && call.cleaned !== null) break;
     call.awaitsFeeder =
       !isFull(call) && (call.tasks.length > 0 || !isPrefetching(call)) && feeder.expectsMore(selection);
@@ -272,8 +274,9 @@ function takeByTier(engine: Engine, call: Call, width: number): boolean {
 }
 
 /**
- * Returns a topic's logs of tier `lowest` and above, the highest first. `takeByTier` may have missed this topic when it
- * searched the higher tiers, but the topic's more urgent tasks must still come first (Q7).
+ * Returns a topic's logs of tier `lowest` and above, the highest first. The higher tiers are included because
+ * `takeByTier` tries only some topics in each tier. It may first meet a topic in a low tier, although the topic has
+ * more urgent tasks too. Those tasks must still be leased first (Q7).
  */
 const logsFrom = ({ logs }: Share, lowest: number): readonly Log[] =>
   logs.filter(({ tier }) => tier >= lowest).sort((a, b) => b.tier - a.tier);
@@ -309,9 +312,9 @@ function takeInRounds(engine: Engine, call: Call, width: number): boolean {
   }
   for (const { topic, count } of shares)
     if (count > 0) feeder.countTurns(request, topic, Math.ceil(count / tasksPerTurn));
-  // The call may have filled up partway through its last round, so some topics got one round more than the others.
-  // Counts that round's turns a second time, to move the favoured topics to the back. Otherwise they would stay in
-  // front, and get the extra round in every call.
+  // Counts the turns of the last round a second time, to move that round's topics behind the other topics. The call may
+  // have filled up partway through the round, so that only the first topics got an extra turn. If those topics stayed
+  // in front, they would get the extra turn in every call.
   if (lastRound !== firstRound) {
     for (const { share, turns } of lastRound.filter(({ share, turns }) => turns > 0 && !share.topic.isParked))
       scheduler.readyTopics.countTurns(share.topic, request.tiers, turns, state.undo);
@@ -445,7 +448,7 @@ function nextTask(engine: Engine, call: Call, log: Log, wanted: number): TaskRow
       call.cleaned = log.topic;
       return null;
     }
-    // The read grows with the number of skipped and ended tasks, so that a long run of them takes few reads.
+    // Reads more rows the more tasks the call has skipped or ended. So a few reads get past a long run of such tasks.
     call.misses.push({ log, from: log.scanCursor, limit: wanted + 2 * skipped + call.ended });
   }
   if (retry === undefined || row === undefined) return undefined;
@@ -495,8 +498,8 @@ function leaseTask({ state }: Engine, call: Call, log: Log, row: TaskRow): void 
   const maxRunMs = maxRunMsOf(row, settings);
   const leaseUntil = now + Math.min(request.leaseMs ?? settings.leaseMs, maxRunMs ?? Number.POSITIVE_INFINITY);
   const attempt = row.attempt + 1;
-  // Removes the task from the retry queue at once. If the task failed again, a leftover entry would put it ahead of
-  // older retries.
+  // Removes the task from the retry queue now, instead of leaving that to `nextRetry`. Otherwise, if the task failed
+  // again, its old entry could still be at the front of the queue, and the task would overtake older retries.
   if (isRetry(row)) log.open?.dropFirstRetry(state.undo);
   const leased = successor(row);
   leased.status = 'leased';
@@ -527,9 +530,11 @@ function leaseTask({ state }: Engine, call: Call, log: Log, row: TaskRow): void 
 
 /**
  * With the setting `tierShare`, a percentage of the lease calls starts with the least recently served tier.
- * `logsInOrder` picks those calls by the fractional part of the call's number times the golden ratio. This spreads them
- * evenly over workers that take turns. Picking every n-th call could always hit a worker that asks only for urgent
- * tasks, and the lower tiers would starve.
+ * `logsInOrder` picks call number n if the fractional part of `n * GOLDEN_RATIO` is below `tierShare / 100`.
+ *
+ * This choice is evenly spread, but has no period. A periodic choice, such as every tenth call, could always pick the
+ * same one of several workers that call in turn. If that worker asked only for urgent tasks, the lower tiers would
+ * starve.
  */
 const GOLDEN_RATIO = (1 + Math.sqrt(5)) / 2;
 

@@ -20,8 +20,8 @@ import { allowedIn, lease } from './lease.ts';
 import { executeLease } from './lease-read-ahead.ts';
 
 /**
- * How long a call may keep trying although its `waitMs` is shorter, or 0. It uses the time to end purged and expired
- * tasks, to skip unavailable topics, or to wait for the feeder.
+ * Even a call with a short `waitMs`, or with 0, may repeat its lease attempts for this long. A call needs more attempts
+ * if it has only ended purged or expired tasks, if a topic was unavailable, or if the feeder is still searching.
  */
 const CLEANUP_MS = 500;
 
@@ -143,7 +143,8 @@ class LongPoll {
    */
   async #lease(): Promise<void> {
     this.#engine.feeder.checkRoom(this.#request);
-    // Pins the call's feeds anew, so that they stay cached while it searches. It may need other feeds than last time.
+    // Pins the call's feeds, so that the feeder keeps them cached during the search. The new pin replaces the pin of
+    // the previous attempt, because this attempt may need other feeds.
     const unpinEarlier = this.#unpinFeeds;
     this.#unpinFeeds = this.#engine.feeder.pin(this.#request);
     unpinEarlier?.();
@@ -157,8 +158,8 @@ class LongPoll {
       quarantineDamaged(this.#engine.state, error);
       return this.#avoidUnavailable(asUnavailable(this.#engine, this.#request, error));
     }
-    // The call has found no task, and is about to search again. If the feeder's reads have failed, throws their error
-    // instead. `filling` has already settled, so this does not wait.
+    // Fails the call if the feeder's reads have failed, instead of searching again. The state `leasing` means that the
+    // call has found no task. Unless `#isEarly` is set, `filling` has already settled, so the `await` only rethrows.
     if (this.#state.name === 'leasing' && !this.#isEarly) await filling;
   }
 
@@ -357,8 +358,8 @@ export async function untilReady(
     lacksTopics = false;
     feeder.checkRoom(request);
     const unpinFeeds = feeder.pin(request);
-    // Ignores a failed `fill`: the call counts only the topics in memory, and the feeder retries its read later.
-    // Retrying here could block the event loop, because a read can fail without any delay.
+    // If the feeder's reads fail, the call goes on without the topics that those reads would have found. The feeder
+    // retries later. A retry in this loop could block the event loop, because a read can fail without any delay.
     const filling = feeder.fill(request);
     let hasFailed = false;
     filling?.catch(() => (hasFailed = true));
@@ -408,8 +409,8 @@ function readyByTier(engine: Engine, request: CheckedLease): readonly number[] {
    */
   const countIn = (topic: Topic, tier: number): number => {
     const ready = topic.settings.ordered ? topic.readyRows : topic.log(tier).ready;
-    // Counts one task even if the topic's limits allow none. The peer then sends a lease call, which removes the
-    // blocked topic from `readyTopics`.
+    // Counts one task even if the topic's limits allow none, so that the peer sends a lease call. That call notices the
+    // limit, and removes the blocked topic from `readyTopics`.
     const allowed = allowances.get(topic) ?? Math.max(1, allowedIn(engine, topic, request));
     allowances.set(topic, Math.max(0, allowed - ready));
     return Math.min(ready, allowed);
@@ -429,8 +430,8 @@ function readyByTier(engine: Engine, request: CheckedLease): readonly number[] {
     left = Math.max(0, left - ready);
   }
   if (!isByTier && left === request.max) feeder.noteShortage(request);
-  // Lets the feeder search for more parked topics. This must come after `feeder.parked` has dropped the emptied topics
-  // from the feeds' queues, because a feed with a full queue does not search.
+  // Lets the feeder search for more parked topics. A feed searches only if its queue has room. So `fill` must run after
+  // `feeder.parked` above, which makes room: it removes the topics that are no longer leasable from the queues.
   state.undo.afterDecision(() => void feeder.fill(request));
   return left < request.max ? counts : [];
 }

@@ -23,7 +23,8 @@ export async function withAllPrefixes<A>(engine: Engine, decide: () => A): Promi
     const outcome = await engine.execute(() => {
       const changes = nextChange(engine) - 1;
       const hasAllChanges = slots.changes >= changes;
-      // Changes that are still missing after a refresh were lost by the store, so another refresh would not help.
+      // Refreshes only once for each value of `changes`. If changes are still missing after that refresh, the store has
+      // lost them, and another refresh would not help.
       const hasRefreshed = refreshedAt === changes;
       return hasAllChanges || hasRefreshed ? { answer: decide() } : changes;
     });
@@ -120,8 +121,9 @@ async function readAllSlots(engine: Engine, log: QueueLogger): Promise<void> {
       await applyStored(engine, row, log);
     }
   }
-  // Marks the refresh as complete only if it has seen all changes. `version` counts the changes made, and `changes`
-  // counts those in the rows just read. If a changed row has not reached the tables yet, the next refresh reads again.
+  // Marks the refresh as complete only if it has seen all changes. Each change adds 1 to the version of its slot, and 1
+  // to `version`. So if the sum of the slots' versions (`changes`) is lower, a changed row has not reached the tables
+  // yet, and the next refresh must read it.
   if (changes >= version) engine.state.prefixes.refreshedVersion = version;
 }
 

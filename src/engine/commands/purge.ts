@@ -35,8 +35,9 @@ import { changePrefix, withAllPrefixes } from './prefix-settings.ts';
 /**
  * Purges a topic, or all topics of a prefix.
  * @param finishLater hands topics to the service that finishes interrupted purges
- * @throws QueueError `topic-damaged`, after it has purged the other topics of the prefix. `outcome-unknown` if
- * it fails after it has begun to purge them, or if the signal aborts
+ * @throws QueueError with one of these codes:
+ * - `topic-damaged`: a topic is damaged. The call first purges the other topics of the prefix
+ * - `outcome-unknown`: the call has failed after it began to purge topics, or `options.signal` has aborted it
  */
 export async function purgeTopics(
   engine: Engine,
@@ -58,7 +59,8 @@ export async function purgeTopics(
   if (!isPrefix(checkTopics(name))) return purgeTopic(name, forget);
   let hasBegun = false;
   const selectActive = async (names: readonly string[]): Promise<readonly string[]> => {
-    // A damaged topic is missing from `state.topics`. It passes this filter, so that its purge reports the damage.
+    // A topic that failed to load because of damage is missing from `state.topics`. The filter keeps such a topic, so
+    // that the attempt to purge it reports the damage.
     const mayHaveTasks = (topic: string) => engine.owns('topic', { topic }) && !engine.state.topics.get(topic)?.isIdle;
     const topics = await withTopics(engine, names, () => names.filter(mayHaveTasks));
     stopIfAborted(signal);

@@ -142,8 +142,9 @@ export class Receipt {
     if (this.#isNew(sequence)) {
       const result = enqueue();
       this.#hasNewEntries = true;
-      // Besides new tasks, duplicates and `topic-full` refusals need a stored receipt too. By the time of a retry, the
-      // message id may be free or the topic may have room. The retry must still repeat the result, and not enqueue.
+      // The receipt must be stored if the task was enqueued, deduplicated, or refused as `topic-full`. In the last two
+      // cases, the message id may be free or the topic may have room by the time of a retry. Without a receipt, the
+      // retry would then enqueue the task, instead of repeating the first result.
       this.#needsRow ||= result.id !== null || result.code === 'topic-full';
       this.#entries.push([sequence, checksum, outcomeOf(result)]);
       return { result, isRepeat: false };

@@ -95,7 +95,8 @@ export function fail(engine: Engine, topic: Topic, row: TaskRow, failure: Failur
     deadLetter(state, row, { history, reason, ...change }, now, byWorker);
     // In an ordered topic, releases the later tasks of the same lease call in two cases:
     // - `stopAtDead` is set, so no task may run after a dead letter.
-    // - The worker has not reported. It may never have started those tasks, so they must not lose an attempt.
+    // - The failure did not come from the worker, for example because the lease ran out. The worker may never have
+    //   started the later tasks, so they must not lose an attempt.
     if (topic.settings.ordered && (topic.settings.stopAtDead || !byWorker))
       releaseFollowers(engine, topic, row, byWorker, now);
     return;
@@ -121,9 +122,9 @@ function requeue(engine: Engine, row: TaskRow, patch: Partial<TaskRow>, dueAt: n
   const { priority = row.priority } = patch;
   const byWorker = patch.leaseId !== null;
   const isCrowded = retries >= (memory.isTight || !shards.areAllLoaded ? 1 : KNOBS.retriesInPlace);
-  // A retry is scattered if the topic has many retries, and this one lies far beyond the completion cursor. It then
-  // moves to a new row. The reason: loading a topic reads its open tasks as at most `KNOBS.openRanges` id ranges.
-  // Scattered retries would widen those ranges, so that the load would read many settled tasks too.
+  // If the topic has many retries, a retry far beyond the completion cursor moves to a new row. This keeps the topic
+  // quick to load. The loader reads the id ranges that contain open tasks, and a checkpoint stores at most
+  // `KNOBS.openRanges` ranges. To cover many scattered retries, the ranges would have to span many settled tasks too.
   const isScattered =
     retries >= KNOBS.openRanges / 2 && row.id - topic.log(row.tier).completionCursor > 2 * KNOBS.retriesInPlace;
   const isLongBackoff = dueAt !== null && dueAt > now + KNOBS.backoffInPlaceMs;

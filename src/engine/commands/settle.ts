@@ -246,8 +246,8 @@ function settleStep(engine: Engine, items: readonly Item[], maxItems: number) {
     isFull ||= state.changedRows.length > at * ROWS_PER_REPORT + KNOBS.stepRows;
     if (isFull) return [];
     const answer = settleOne(engine, item, now);
-    // Remembers in `keptInOrder` each lease call and topic for which `keepOrder` has released the later tasks. It
-    // releases all of them at once, so further refusals there need nothing more.
+    // After a refused report, `keepOrder` may release all later tasks that the same lease call took from the topic.
+    // Once is enough, so `keptInOrder` records the pairs of lease id and topic for which that has happened.
     const lease = answer.ok ? null : `${item.token.leaseId}\n${item.token.place.topic}`;
     if (lease !== null && !keptInOrder.has(lease) && keepOrder(engine, sorted, at, now)) keptInOrder.add(lease);
     return answer;

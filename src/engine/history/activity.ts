@@ -147,9 +147,9 @@ export class Activity {
 
   #intervalAt(time: number): Interval {
     const last = this.#intervals.at(-1);
-    // If the interval of `time` is already reported, moves the event forward to `#reportedUntil`. That happens after a
-    // slow call, for example. The exception is a `time` that is `KEPT_MS` or more behind: the clock was set back, so a
-    // new interval starts at `time`.
+    // If `recentEvents` has already reported the interval of `time`, counts the event at `#reportedUntil` instead. That
+    // happens after a slow call, for example. But if `time` lies `KEPT_MS` or more before `#reportedUntil`, the clock
+    // was set back, and the event keeps its own time.
     const now = time > this.#reportedUntil - KEPT_MS ? Math.max(time, this.#reportedUntil) : time;
     if (last !== undefined && now < last.at + INTERVAL_MS && now > last.at - KEPT_MS) return last;
     const next: Interval = {

@@ -14,12 +14,12 @@ export const YESTERDAY = { from: 47, to: 24 } as const;
 /** The history recorder writes a row at least this often, even if the queue is idle. A longer gap is an outage. */
 export const HEARTBEAT_MS = 300_000;
 
-/** The maximum duration of the recent work that a trend compares with the same hours yesterday. */
+/** A trend samples recent attempts over at most this period, and compares them with the same hours yesterday. */
 export const TREND_MS = 7_200_000;
 
 /**
- * A chart shows `steps` time intervals of `stepMs` each. The chart's ring also keeps the rows of the `olderMs` before
- * the first interval, for two reasons:
+ * A chart shows `steps` time intervals of `stepMs` each. Its ring also keeps the rows for a further `olderMs` before
+ * the chart's first interval. `olderMs` has up to two parts:
  * - `HEARTBEAT_MS`: most idle intervals have no row, so a chart's first interval may need the counts of an earlier row.
  * - `TREND_MS`: a trend compares the last two hours with the same hours yesterday, which began 26 hours ago.
  */

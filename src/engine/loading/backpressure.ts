@@ -52,8 +52,8 @@ export class Backpressure {
   }
 
   /**
-   * Waits until the backpressure ends, or the call has had one turn for each topic that it still misses. The call must
-   * not hold a cache pin, because a pin would keep topics from being evicted.
+   * Delays a call that needs to load topics. The call waits one turn for each topic that is still not resident, or
+   * until the backpressure ends. The call must not hold a cache pin, because a pin would prevent evictions.
    * @throws QueueError `busy` if the memory stays overfull; the errors of a commit
    */
   async untilRoomFor(miss: CacheMiss): Promise<void> {

@@ -62,15 +62,15 @@ const MAX_CHECKPOINTS = 100;
  */
 const LOADING_TOPIC_BYTES = 8 * 1024;
 
-/** The estimated memory of the read of one log's open tasks, while it waits for its turn. */
+/** The estimated overhead, in memory, of a pending read of one log's open tasks. It excludes the tasks themselves. */
 const LOADING_LOG_BYTES = 4 * 1024;
 
 const TOO_MANY_LOADS = 'failed to load a topic: too many topics with many leases or retries are loading already';
 
 /**
  * The limits of `Loader.#batchReads`:
- * - `perSlot`: its capacity, as a multiple of `KNOBS.concurrentReads`.
- * - `countsMs`: the longest time for which a running batch counts against that capacity.
+ * - `perSlot`: at most `perSlot * KNOBS.concurrentReads` reads may be in flight.
+ * - `countsMs`: after this time, the reads of a slow batch stop counting, so that they cannot block other batches.
  */
 const BATCH_READS = { perSlot: 4, countsMs: 1_000 };
 
@@ -140,8 +140,8 @@ export class Loader {
   readonly #reads = new Map<string | Log, Promise<void>>();
   readonly #window: TransferWindow;
   /**
-   * Limits the reads that all batches of topics have queued at a remote store. Each queued read takes about 6 KB. The
-   * read budget does not bound that memory, because small calls reserve nothing in it.
+   * Limits how many reads the loads of topics have in flight at a remote store, because each read takes about 6 KB.
+   * `budget` does not cover that memory, because a call that loads little reserves nothing in `budget`.
    */
   readonly #batchReads: InFlightLimit;
   readonly budget = new ReadBudget();
@@ -155,9 +155,10 @@ export class Loader {
   }
 
   /**
-   * Selects the requests of a cache miss to load next:
-   * - If no request waits for a slow load: all requests.
-   * - Otherwise, if another topic is missing too: all requests except the slow ones.
+   * Selects which requests of a cache miss to load now. The others follow when the decision runs and misses again.
+   * A request is *slow* if its topic is already loading in the background (`slow-loads.ts`).
+   * - If no request is slow: all requests.
+   * - If some are slow, and a request that is not slow asks for a topic: all requests except the slow ones.
    * - Otherwise: only the slow ones, so that the call reserves no memory for other rows during its long wait.
    */
   nextRequests(requests: readonly LoadRequest[]): readonly LoadRequest[] {
@@ -231,8 +232,8 @@ export class Loader {
    * Returns one page of keys of a topic's delayed tasks, as many as one step handles. `next` is the start of the
    * following page, or null at the end.
    *
-   * It also caches the rows, unless they are large. If it cached large rows, the pages of many topics would evict each
-   * other before their steps run. Instead, each step loads its large rows itself, within the read budget.
+   * It also caches the rows, unless they are large. Many topics may read a page at once, and their large rows would
+   * evict each other before they are used. So the step that handles the keys loads large rows, within the read budget.
    */
   async readDelayedKeys(log: Log, from: KeyOf<'delayed'>) {
     const { store, state, steps } = this.#context;
@@ -270,9 +271,11 @@ export class Loader {
   }
 
   /**
-   * Whether a request waits for another call's read or write, which thousands of calls may share. `load` may yield
-   * after such a request. If no tenant is active, only a slow load counts as shared, because yielding could reorder
-   * the calls of a publisher that embeds the queue in its own process.
+   * Whether a request waits for a read or write that another call has started. Thousands of calls may wait for the same
+   * one, so `load` may yield the event loop afterwards.
+   *
+   * While no tenant is active, this method returns true only for a slow load. The reason: the caller might be a
+   * publisher that embeds the queue in its own process, and yielding could reorder that publisher's calls.
    */
   #isShared(request: LoadRequest): boolean {
     if (this.awaitsSlowLoad(request)) return true;
@@ -310,8 +313,8 @@ export class Loader {
   }
 
   /**
-   * Loads topics in batches. If a topic is already being read, it waits for that read instead of starting another. With
-   * two reads, the older result could end up in memory.
+   * Loads topics in batches. If another call is already reading a topic, this method waits for that read. If two reads
+   * of one topic ran at once, the older result could end up in memory.
    */
   #shareTopics(names: readonly string[]): Promise<unknown> {
     const ignoreOtherTopics = (error: unknown): void => {
@@ -349,7 +352,7 @@ export class Loader {
     return loading;
   }
 
-  /** Reads rows by their keys. It splits large rows into several reads, none larger than the call's limit. */
+  /** Caches rows by their keys, in reads of bounded size. Starts no further read once `loaded.maxBytes` is reached. */
   async #loadKeys(request: KeysRequest, loaded: LoadedBytes): Promise<void> {
     const { store, state } = this.#context;
     const { table, keys } = request as { readonly table: CachedTable; readonly keys: readonly never[] };
@@ -389,11 +392,12 @@ export class Loader {
   }
 
   /**
-   * Runs `read` with the cache pinned, and passes the result to `adopt`. If this server has handed over shards
-   * meanwhile, it discards the result, because the new owner may have changed the rows. It also discards the result if
-   * the cache has ended the pin early (`Pin.isBroken`).
-   * @param keys the rows to read, or their topics. This method checks that the server still owns them, because a shard
-   *   may have moved during the caller's last `await`. A cached row of that shard would be stale when the shard returns
+   * Runs `read`, and passes the result to `adopt`, which puts it into memory. A cache pin keeps rows that change during
+   * the read from being evicted, so that the older result cannot take their place. Skips `adopt` in two cases:
+   * - This server has handed over shards during the read, so the new owner may have changed the rows.
+   * - The cache has ended the pin early (`Pin.isBroken`).
+   * @param keys the keys of the rows, or of their topics. This method first checks that the server still owns them: a
+   *   shard may have moved during the caller's last `await`. A row cached then would be stale when the shard returns
    * @throws QueueError `not-owner`
    */
   async #read<T>(
@@ -584,8 +588,8 @@ export class Loader {
     }
     const rows = absent.size === 0 ? [] : await this.#readInSteps([...absent.values()]);
     const stored = new Map(rows.filter((row) => row !== null).map((row) => [idOf(row), row]));
-    // A prefix in `resident` may have been evicted during the read. Its values are still current then: `#read` holds a
-    // cache pin meanwhile, so only an unchanged prefix can be evicted.
+    // The object in `resident` is up to date even if its prefix was evicted during the read. Callers run this method
+    // inside `#read`, whose cache pin prevents the eviction of any prefix that changes during the read.
     return (key) => resident.get(idOf(key))?.toRow() ?? stored.get(idOf(key)) ?? null;
   }
 
@@ -602,8 +606,9 @@ export class Loader {
   }
 
   /**
-   * Waits for the next step of a load. The leading slash gives loads their own queue in the step scheduler, apart from
-   * their tenant's other steps. A load must finish quickly, because it may block eviction while it runs.
+   * Waits until the step scheduler lets a load run its next step. The scheduler queues steps by the prefixes of their
+   * names, so the leading slash puts loads into a queue of their own. A load should not wait behind its tenant's other
+   * steps, because it may hold a cache pin, which blocks eviction.
    */
   #turn(topicOrPrefix: string): Promise<void> {
     return this.#context.steps.turn(`/${topicOrPrefix}`);

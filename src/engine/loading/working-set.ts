@@ -1,9 +1,9 @@
 /**
- * The working set of a call is the rows that it has loaded for its decision. A pin keeps them in the cache, and large
- * rows also need a reservation in the read budget (Q10).
+ * The working set of a call is the rows that the call has loaded for its decision. A pin keeps these rows in the cache.
+ * For large rows, the call must also reserve memory in the read budget (Q10).
  *
- * A call that waits for memory gives up its pin, so it may have to load its rows again. It still finishes, because each
- * such wait at least doubles its reservation.
+ * While a call waits for that memory, it gives up its pin. The cache may then evict the rows, and the call must load
+ * them again. This does not repeat for ever: each time, the call reserves at least twice as much, until all rows fit.
  */
 import { QueueError } from '../../core/errors.ts';
 import { KNOBS } from '../../core/knobs.ts';
@@ -87,12 +87,13 @@ export class WorkingSet {
   }
 
   /**
-   * Releases the call's memory reservation before a long wait, so that other calls can use the memory. A wait is long
-   * if it is for a slow load, or for another call's write of large content. During its own write, a call keeps the
-   * reservation, because that write holds the loaded rows in memory.
+   * Releases the call's memory reservation before a long wait, so that other calls can use the memory. The long waits:
+   * - A slow load of a topic (`slow-loads.ts`).
+   * - Another call's write of large content. During its own write, a call keeps the reservation, because that write
+   *   holds the loaded rows in memory.
    *
-   * A call that must repeat a slow load keeps its reservation too. Otherwise it could livelock: it would lose the topic
-   * while it waits for memory, and lose the memory while it waits for the topic.
+   * If the call may be repeating a slow load, it keeps the reservation during that load. Otherwise the call could loop
+   * for ever: it releases the memory to load the topic, and the topic is evicted while the call waits for memory again.
    */
   #releaseBeforeLongWait(requests: readonly LoadRequest[]): void {
     const isSlow = requests.some((request) => this.#loader.awaitsSlowLoad(request));

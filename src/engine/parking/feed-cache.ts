@@ -29,7 +29,7 @@ const CONCURRENT_STEPS = { all: 4, ofKey: 2 };
 const NAMES = { bytes: 660, share: 1 / 4 };
 /** The estimated memory of a feed without names: a fixed part, and the position of its scan in each shard. */
 const EMPTY_FEED_BYTES = { base: 1_500, shard: 100 };
-/** The most feeds in the cache, however large the heap is. A handover or a change of settings visits them all. */
+/** Caps the number of feeds even on a large heap, because each handover or change of settings visits every feed. */
 const MAX_FEEDS = 20_000;
 /** The share of the cache that pinned feeds may fill: in all, and for one API key. */
 const PINNED_SHARE = { all: 1 / 2, ofKey: 1 / 4 };
@@ -54,13 +54,13 @@ interface Entry extends Linked<Entry> {
   readonly feed: Feed;
   readonly share: KeyShare;
   readonly keyNode: KeyNode;
-  /** The feed's part of the total size. 0: the feed is evicted, or it reads the index. */
+  /** How much the feed adds to `FeedCache.#size`. 0 while the feed is reading the index, and after its eviction. */
   size: number;
   /** When the feed was last used, as a value of `#uses`. */
   usedAt: number;
   /**
-   * The pin of the lease call that has protected this feed from eviction. The pin has no reference back to its feeds,
-   * so a call does not keep an evicted feed in memory.
+   * The pin that a lease call has put on this feed (`FeedCache.pin`). While `isActive`, eviction takes the feed last.
+   * The call holds only this object and not the feeds, so an evicted feed can be garbage-collected during the call.
    */
   pin: { isActive: boolean } | null;
   isPausing: boolean;
@@ -89,7 +89,10 @@ export class FeedCache {
   /** The number of feeds that pause between two index reads, by API key. It includes evicted feeds. */
   readonly #pausing = new CountsByKey();
   readonly #steps = new Semaphore(CONCURRENT_STEPS.all);
-  /** The capacity, in topic names. Names need their own budget, because a feed keeps the names of evicted topics. */
+  /**
+   * How many topic names all feeds together may hold. The names need their own budget, because a feed keeps a name
+   * after the topic is evicted.
+   */
   readonly #capacity: number;
   /** The least size of a feed, in topic names. */
   readonly #emptySize: number;
@@ -106,10 +109,11 @@ export class FeedCache {
   }
 
   /**
-   * Returns the feeds whose prefix matches a topic. Each change of the topic may have to update all of them. To bound
-   * that work, this method evicts feeds if there are more than `KNOBS.feedsPerTopic` (Q10). If such a feed has a
-   * running or queued index read, calls need the result. So the feed stays cached, and is only detached: this method
-   * omits it until the read ends.
+   * Returns the feeds whose prefix matches a topic. Each change of the topic may have to update all of them. So if more
+   * than `KNOBS.feedsPerTopic` feeds match, this method first removes the surplus (Q10):
+   * - It evicts a surplus feed that is not reading the index.
+   * - It only *detaches* a surplus feed with a running or queued read, because lease calls need the result. That feed
+   *   stays cached, but this method omits it until the read ends.
    */
   of(topic: string): readonly Feed[] {
     const feeds = [...this.#byPrefix.of(topic)];
@@ -168,7 +172,7 @@ export class FeedCache {
     return entry.share.key === undefined ? run() : entry.share.steps.run(run);
   }
 
-  /** Call it as soon as a feed's index read has ended. A detached feed may have missed topics, so it scans again. */
+  /** Call it as soon as a feed's index read ends. A feed in `#detached` may have missed changes, so it rescans. */
   onStepEnded(feed: Feed): void {
     if (this.#detached.delete(feed)) {
       this.#byPrefix.add(feed.prefix, feed);
@@ -200,8 +204,9 @@ export class FeedCache {
   }
 
   /**
-   * Refuses a caller if too many feeds wait to read the index, or pause. Eviction cannot free them, so they would
-   * overfill the memory. With an API key, only that key's feeds count. Without a key, all feeds count.
+   * Refuses a lease call if too many feeds are waiting to read the index, or are pausing between two reads. Eviction
+   * cannot free such feeds, so only this limit bounds their memory.
+   * @param key the id of the caller's API key. Only that key's feeds count. Undefined: all feeds count
    * @throws QueueError `busy`
    */
   checkRoom(key: string | undefined): void {
@@ -287,8 +292,9 @@ export class FeedCache {
   }
 
   /**
-   * Returns the feeds that `of` may evict, in eviction order. The API key with the most feeds loses its least recently
-   * used feed first. Each key keeps `TIERS` feeds, because a lease by priority needs one for each tier.
+   * Returns those `feeds` that the method `of` may evict, in eviction order. The next is always the least recently used
+   * feed of the API key that has the most feeds left. The result omits each key's `TIERS` most recently used feeds,
+   * because a lease call by priority needs one feed for each tier.
    */
   #surplusOf(feeds: readonly Feed[]): readonly Entry[] {
     const newestFirst = feeds.map((feed) => this.#entries.get(feed)!).sort((a, b) => b.usedAt - a.usedAt);

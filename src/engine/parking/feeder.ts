@@ -226,14 +226,16 @@ export class Feeder {
   }
 
   /**
-   * Decides whether to unpark a leasable topic at once, before a feed reaches it. The topic must not overtake many
-   * other parked topics. So one of these conditions must hold for a feed that matches the topic:
-   * - Lease calls have found too few ready topics (`Feed.room`).
+   * Decides whether to unpark a leasable topic at once, before a feed reaches it. The topic would overtake other parked
+   * topics, which is acceptable only if workers lack tasks or few topics are parked. So at least one feed that matches
+   * the topic must meet one of these conditions:
+   * - The feed's lease calls have found too few ready topics (`Feed.room`).
    * - The feed's last index read has found no leasable topic.
    * - The feed's previous and current scans of the shard have both found few parked topics (`Feed.isOneOfFew`).
    * - The feed has found all its parked topics in the shard.
    *
-   * If the topic has left a feed's queue with unused turns, it rejoins that queue instead, and that feed is not asked.
+   * Before that check, the topic returns to each feed's queue that it has left with unused turns (`Feed.rejoin`). The
+   * check ignores those feeds.
    */
   admits(topic: Topic): boolean {
     const feeds = this.#feedsMissing(topic).filter((feed) => !feed.rejoin(topic));
@@ -248,8 +250,8 @@ export class Feeder {
   /**
    * Unparks a topic that gets a new task, if it has few ready tasks or changes often. Call it inside the decision.
    *
-   * One old ready task is enough to park a topic when it is loaded. Without this method, all new tasks of that topic
-   * would wait until a feed reaches it.
+   * An enqueue loads its topic. If that topic already has a ready task, even a single one, it normally stays parked
+   * after the load. Without this method, the new tasks would then wait until a feed reaches the topic.
    */
   onEnqueued(topic: Topic): void {
     const { state, scheduler } = this.#engine;
@@ -280,8 +282,8 @@ export class Feeder {
   hasPassedOver(topic: string, log: ReadyLog, shard: number): boolean {
     const lane = this.#searchedLaneOf(topic, log);
     if (lane === null) return false;
-    // Feeds skip the shards in `shards.loaded`, where no topic should be parked. So for such a shard, the search counts
-    // as finished.
+    // No topic should be parked in a shard of `shards.loaded`, so feeds never search there. A parked log in such a
+    // shard has therefore been missed.
     if (this.#engine.shards.loaded.has(shard)) return true;
     return this.#feeds
       .of(topic)
@@ -306,11 +308,12 @@ export class Feeder {
   }
 
   /**
-   * Makes a request's feeds drop their queued topics, and reread their stored positions (`round-positions.ts`).
+   * Empties the queues of a request's feeds. Each feed then resumes its scan of each shard from the position that the
+   * table `round` stores (`round-positions.ts`).
    *
-   * Call it when a lease call fails to read a feed's stored position in a shard. Leasing a queued topic needs that
-   * position, in order to update it. So while the shard's topics stay queued, every lease call would fail. After this
-   * method, the feeds queue topics only from shards whose position they can read.
+   * Call it when a lease call fails to read that table. Leasing from a queued topic updates the feed's row there, so
+   * lease calls would keep failing while the topic stays queued. A resuming feed reads its row first, and so queues no
+   * topics of a shard whose row is unreadable.
    */
   resume(request: Request): void {
     const { scheduler, shards } = this.#engine;
@@ -385,7 +388,8 @@ export class Feeder {
     if (feed.stepping !== null) return feed.stepping;
     const { env, scheduler, topicScan } = this.#engine;
     const step = async (): Promise<void> => {
-      // Yields to other calls while a tenant is active, because one call can queue thousands of index reads (Q10).
+      // Lets other calls run first if any tenant has called lately. One lease call can queue thousands of index reads,
+      // which must not delay that tenant (Q10).
       if (env.isTenantActive?.()) await topicScan.pause(feed.prefix);
       // Fails at once during a shutdown. The shutdown waits for all lease calls, and they may have queued thousands of
       // index reads.
@@ -429,11 +433,11 @@ export class Feeder {
   }
 
   /**
-   * Wakes the calls that wait for a feed, after its index read has found a topic. They must wake even if other calls
-   * have leased all tasks of that topic since. Only the feed's own calls remove the empty topic from its queue, and
-   * start the next read.
+   * Wakes the lease calls that wait for a feed, after the feed has queued the topic `found`. Wakes one call first, and
+   * the others only if the feed has begun no new index read within `KNOBS.wokenCallMs`.
    *
-   * Wakes one call first. Wakes the others only if no new read has begun after `KNOBS.wokenCallMs`.
+   * It wakes a call even if calls that use other feeds have emptied `found` meanwhile. Otherwise this feed would stall,
+   * because only a call that uses it removes the empty topic from the queue and starts the next read.
    */
   async #wakeCallsOf(feed: Feed, found: string): Promise<void> {
     const { env, scheduler } = this.#engine;

@@ -24,9 +24,9 @@ import type { TimerReader } from './timer-reader.ts';
 const NEVER = Number.POSITIVE_INFINITY;
 
 /**
- * Keeps a topic resident if one of its tasks expires soon. «Soon» is this many milliseconds for each ready task of the
- * log, so 10 s for 1,000 tasks. Eviction would lose `Log.expiries`, and the task expirer would have to read all ready
- * tasks again.
+ * `mayEvict` keeps a topic resident if a task expires within this time, multiplied by the ready tasks of its log. For
+ * 1,000 ready tasks, that is 10 s. The reason: eviction drops `Log.expiries`. To find the expiring task, the task
+ * expirer would then have to read all ready tasks again.
  */
 const EXPIRY_MS_PER_TASK = 10;
 
@@ -78,8 +78,8 @@ export function waitingDueAt({ tier, scanCursor, nextId, wakeAt }: Omit<Checkpoi
 
 export class IndexEntries {
   /**
-   * True while this class's `update` runs. It edits only index entries, so `derived-state.ts` need not tell the
-   * scheduler about the edited topics, unless they are parked.
+   * True while `IndexEntries.update` runs. That method changes no task. So `derived-state.ts` skips `scheduler.update`
+   * for the topics that the method edits, except for parked topics.
    */
   isUpdating = false;
   readonly #engine: Context;
@@ -140,8 +140,9 @@ export class IndexEntries {
       (log.timerAt ?? NEVER) <= nextTick(Math.max(now, this.#dueAt(log, now, true)) + 1) &&
       log.lane === laneOf(log, topic.settings.ordered);
     if (topic.logs.every(isSound) && !timerReader.hasReached(topic)) return 'yes';
-    // Correcting the index entries moves an overdue timer to the next tick. If the timer reader has already passed that
-    // tick, it would never see the timer. So in that case the entries stay as they are, and the topic is not shed.
+    // The topic can be shed only after a correction of its index entries, which moves an overdue timer to
+    // `nextTick(now)`. If the timer reader has already passed that time, the reader would miss the timer, and would not
+    // load the topic again. In that case, the verdict is 'no'.
     return this.#correctIf(mayWrite && !timerReader.hasReached(topic, nextTick(now)), topic);
   }
 
@@ -181,9 +182,9 @@ export class IndexEntries {
   }
 
   /**
-   * Replaces future times in a checkpoint with now. Such times occur if the clock was ahead. Loading a topic treats a
-   * future time as the present. If such a time stayed in the store, each load would restart a rate limit or a retention
-   * period.
+   * Replaces future times in a checkpoint with `now`. A clock that was ahead leaves such times behind. Each load of the
+   * topic treats a future time as the time of that load. So without this correction in the store, each load would
+   * restart the rate limit or the retention period that counts from that time.
    */
   #clampTimes(log: Log, now: number): void {
     const { state } = this.#engine;

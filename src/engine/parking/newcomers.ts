@@ -1,10 +1,11 @@
 /**
- * A newcomer is a topic that has joined the ready topics, and has had no turn since. If a crawler adds topics faster
- * than they are served, a newcomer waits behind all other ready topics. If the newcomer is evicted meanwhile, it waits
- * until the scan of the active index reaches it.
+ * A newcomer is a topic that has joined the ready topics, and has not had its first turn yet. That can take long if
+ * topics arrive faster than workers serve them, as in a crawl. The newcomer waits behind all other ready topics. If it
+ * is evicted meanwhile, it must wait until a feed finds it in the active index.
  *
- * To shorten that wait, each feed keeps a sample of newcomers, and queues a few for lease calls at each index read. The
- * sample is split fairly among prefixes, so one tenant's flood of topics cannot crowd out another tenant (Q10).
+ * To shorten the wait, each feed remembers a sample of newcomers. When an index read finds a leasable topic, the feed
+ * also adds a few newcomers to its queue, from which lease calls take topics. The sample is split fairly among
+ * prefixes, so one tenant's flood of topics cannot crowd out another tenant (Q10).
  */
 import { inFairOrder } from '../../core/fair-line.ts';
 import { KNOBS } from '../../core/knobs.ts';

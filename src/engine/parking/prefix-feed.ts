@@ -30,14 +30,16 @@ import { withAvailableTopics } from './with-topics.ts';
 const NEWCOMER_SHARE = 0.1;
 
 /**
- * A round has found *few* parked topics if they are at most this share of the topics that it has read. Any number up to
- * `KNOBS.fewTopics`, divided among the shards, counts as few too.
+ * Defines *few* for `Feed.isOneOfFew`. A round has found few parked topics if their number is at most one of these:
+ * - this share of the topics that the round has read
+ * - `KNOBS.fewTopics`, divided by the number of shards that this server serves
  */
 const FEW_SHARE = 1 / 32;
 
 /**
- * The initial `Feed.servedAt`. A feed that resumes from a stored position gets `LONG_AGO + storedAt`, which is still
- * negative. So resumed feeds keep their order, and go before all feeds that have had a turn on this server.
+ * The initial `Feed.servedAt`. The feed with the lowest `servedAt` is served first. A feed that resumes from a stored
+ * position gets `LONG_AGO + storedAt`, which is still negative. So such feeds are served in the order of their
+ * `storedAt`, and before all feeds that have had a turn on this server.
  */
 const LONG_AGO = Number.MIN_SAFE_INTEGER;
 
@@ -57,7 +59,7 @@ interface Round {
   parked: number;
   /** Whether the previous round has found few parked topics. */
   followsFew: boolean;
-  /** The prefix that covers all changes of settings during the round. Null: there was none. */
+  /** The common prefix of all prefixes whose settings have changed during the round. Null: none has changed. */
   reconfigured: string | null;
   /** The most index pages that the next step may read. See `Feed.#readEntries`. */
   pagesPerStep: number;
@@ -78,7 +80,7 @@ interface StepResult {
   found: number;
   /** The number of index entries that the step has left to the next round as too new (`KNOBS.listedLaterMs`). */
   skipped: number;
-  /** `sampled` counts the skipped topics that the step has tried to unpark early. `admitted` counts the successes. */
+  /** The step picks `sampled` of the `skipped` topics to unpark early. Of those, `admitted` were leasable. */
   sampled: number;
   admitted: number;
 }
@@ -155,9 +157,9 @@ export class Feed {
   }
 
   /**
-   * Whether the last round and the running one have both found few parked topics in a topic's shard. If so, the feeder
-   * unparks the topic. If the topic stayed parked, each of its turns would need another round. And each round loads all
-   * topics again, even those that cannot be leased.
+   * Whether the previous and the running round have both found few parked topics (`FEW_SHARE`) in this topic's shard.
+   * If so, the feeder unparks the topic, to save rounds. A parked topic needs another round whenever it has used its
+   * turns, and each round loads all topics in its scope again, even those that cannot be leased.
    */
   isOneOfFew({ name, shard }: Topic): boolean {
     const round = this.#rounds.get(shard);
@@ -189,8 +191,8 @@ export class Feed {
     const [found, missing]: [Topic[], { topic: string }[]] = [[], []];
     const unusableBefore = search.unusable;
     for (const name of this.line.keys()) {
-      // For each queued topic that was stale or unusable, loads one extra topic ahead. So passing a long run of such
-      // topics takes only a few reads.
+      // Loads one extra topic for each queued topic that was of no use: no longer leasable, or unusable for this call.
+      // So the reads grow during a long run of such topics, and a few reads get past the run.
       const readAhead = Math.min(search.readAhead, this.#staleRun + search.unusable - unusableBefore);
       if (found.length + Math.max(0, missing.length - readAhead) >= search.share) break;
       const topic = state.topics.get(name);
@@ -200,8 +202,8 @@ export class Feed {
         else search.unusable++;
       } else if (topic?.isInDecision) state.undo.afterDecision(() => this.#drop(name));
       else {
-        // Dequeues now, not after the decision. A cache miss aborts the decision, so each rerun would otherwise have to
-        // pass the same topics again.
+        // Dequeues the topic now, not in `afterDecision`. A cache miss would abort the decision and cancel that
+        // callback. Each rerun would then have to check the same unleasable topics again.
         this.#drop(name);
         this.#staleRun++;
       }
@@ -298,13 +300,15 @@ export class Feed {
     const { state, scheduler, commits } = engine;
     const round = this.#rounds.get(shard) ?? (await this.#resume(shard));
     const { entries, next } = await this.#readEntries(shard, round, limit);
-    // The topics that were unparked before this page. Loading the page below unparks others, which must not count.
+    // Records which topics of the page are unparked already, before the page's topics are loaded below. Loading can
+    // unpark more topics, and `round.parked` must still count those as parked.
     const unparked = new Set(entries.map(({ topic }) => topic).filter((name) => this.#isUnparked(name)));
     const { earlier = [], skipped = [] } = Object.groupBy(entries, (entry) =>
       this.#skips(round, entry) ? 'skipped' : 'earlier',
     );
-    // Leaves the skipped topics that are still parked to the next round. That round may be minutes away, and workers
-    // could idle until then. So if the feed's queue is empty, up to `room` of those topics are unparked now.
+    // `later` holds the topics that this round skips as too new, and that are still parked. The next round will find
+    // them, but it may be minutes away, and workers could idle until then. So if the feed's queue is empty, this step
+    // loads up to `room` of these topics now (`admitted`), and unparks the leasable ones.
     const later = skipped.filter(({ topic }) => !unparked.has(topic));
     for (const { topic } of later) noteMissed(round, topic);
     const mayBeLeasable = (name: string) =>
@@ -316,8 +320,9 @@ export class Feed {
       if (this.#rounds.get(shard) !== round) return;
       const leasable = topics.filter((topic) => scheduler.isLeasable(topic, this.tiers));
       const found = leasable.filter(({ name }) => !admitted.has(name));
-      // Queues `newcomers` only if this page has a leasable topic too. Newcomers may have no tasks left. If the queue
-      // held only such topics, the feed would stop searching with nothing to lease.
+      // Queues `newcomers` only if this page has a leasable topic too. The feeder starts no further step by itself once
+      // the queue has a topic, and a newcomer may have no tasks left. So a queue of only newcomers could halt the
+      // search although there is nothing to lease.
       if (found.length > 0 && this.#newcomerRoom > 0) this.#addNewcomers();
       for (const topic of leasable) {
         if (admitted.has(topic.name)) scheduler.admit(topic);
@@ -332,8 +337,8 @@ export class Feed {
       this.#advance(round, next);
     };
     const decide = (topics: readonly Topic[]): void => {
-      // Stores the position every few steps while the feed finds nothing, so that a restart need not scan that range
-      // again. Usually `countTurns` stores the position, but only when a topic is leased.
+      // Stores the scan's position every few steps while the feed finds nothing, so that a restarted server need not
+      // scan that range again. `countTurns` stores the position too, but only when a queued topic gets a turn.
       const isLongStretch =
         this.line.size === 0 && this.emptySteps % KNOBS.stepsPerPosition === KNOBS.stepsPerPosition - 1;
       if (isLongStretch && engine.owns('round', { shard })) this.#storePosition(shard, round.from, round.startedAt);
@@ -367,8 +372,10 @@ export class Feed {
   }
 
   /**
-   * Whether a round skips an index entry. It skips only entries that were added more than `KNOBS.listedLaterMs` after
-   * the round began. Skipping must also be safe: either another round will follow, or the topic is unparked already.
+   * Whether a round skips an index entry as too new. Without skipping, a stream of new topics could prolong the round
+   * for ever. Both conditions must hold:
+   * - The entry was added more than `KNOBS.listedLaterMs` after the round began.
+   * - The topic cannot get lost: another round will follow (`round.missed`), or the topic is unparked already.
    */
   #skips(round: Round, { topic, listedAt }: ActiveEntry): boolean {
     const isNew = listedAt > round.startedAt + KNOBS.listedLaterMs && listedAt <= this.#engine.env.now();
@@ -453,7 +460,7 @@ export class Feed {
     };
   }
 
-  /** The text with which all names begin that are both in the feed and in a scope. */
+  /** The narrower of the feed's prefix and a scope, without `*`. Feed `a/` and scope `a/b/*` give `a/b/`. */
   #beginOf(scope: string): string {
     const begin = scope.slice(0, -1);
     return begin.startsWith(this.prefix) ? begin : this.prefix;

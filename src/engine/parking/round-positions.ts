@@ -26,8 +26,9 @@ export function storePosition(state: State, position: Position): void {
 }
 
 /**
- * Returns the key of the row for a feed's position: its own row, or else a free one, or else the oldest. Rows fill in
- * order and are never deleted, so the feed's own row cannot come after a free one.
+ * Returns the key of the row for a feed's position. Within the feed's set of rows, it picks the row that the feed
+ * already has, or else a free row, or else the least recently written row. The search can stop at the first free row,
+ * because a set fills in slot order, and its rows are never deleted.
  */
 function slotOf(state: State, shard: number, selection: string): KeyOf<'round'> {
   const first = bucketOf(selection, KNOBS.roundSets) * KNOBS.roundsPerSet;

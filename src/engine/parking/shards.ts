@@ -51,7 +51,7 @@ export class Shards {
     return this.loaded.size === this.served.size;
   }
 
-  /** Whether a shard is served, and its first timers have been read. Until then, overdue work is normal. */
+  /** Whether this server serves a shard and has read its first timers. Until then, overdue tasks are not a fault. */
   isEntered(shard: number): boolean {
     return this.served.has(shard) && !this.#entering.has(shard);
   }
@@ -84,8 +84,8 @@ export class Shards {
     // Divides `KNOBS.serviceBacklog` timers among the shards. A full page for each of 1,000 shards would not fit into
     // memory.
     const maxTimers = Math.min(KNOBS.indexPageTopics, Math.ceil(KNOBS.serviceBacklog / entered.length));
-    // Reads the first timers. A failure, such as a full disk, must not prevent a start: the service retries the step,
-    // and logs its errors.
+    // Reads the first timers. A failure, such as a full disk, must not prevent a start. So the shard then goes to
+    // `onBehind`, and the timer reader's service retries the read and logs any errors.
     const readFirstTimers = async (shard: number): Promise<void> => {
       const isBehind = await timerReader.step(shard, maxTimers).catch(() => true);
       if (this.#entering.get(shard) === entered) this.#entering.delete(shard);

@@ -23,8 +23,9 @@ export async function deleteSurplus(
   if (!engine.commits.isRemote) return;
   const logs = entries.flatMap(({ topic: name, listedAt }) => {
     const topic = engine.state.topics.get(name);
-    // Skips a placeholder (`listedAt` 0), which marks an entry that is already deleted. Also skips a topic that a
-    // commit has changed since the topic was loaded, because that commit may already have deleted the entry.
+    // Skips entries that need no deletion, or may need none:
+    // - `listedAt` is 0. The store reports an already deleted entry in this way if it is the last of a full page.
+    // - A commit has changed the topic since its load. That commit may have deleted the entry.
     if (listedAt === 0 || topic?.commits !== 0) return [];
     const isListed = topic.logs.some(({ lane }) => lane !== null && lanes & (1 << lane));
     return isListed ? [] : topic.logs.map(({ tier }) => ({ topic: name, tier }));

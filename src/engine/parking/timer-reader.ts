@@ -29,8 +29,8 @@ import { loadDueTopics } from './with-topics.ts';
 const RETURN = { leastMs: 1_000, share: 0.1, mostMs: 60_000 };
 
 /**
- * The first interval at which the reader stores its position, if it starts far behind. The interval is short, so that a
- * process that crashes soon after each start still makes progress. It doubles after each write, up to
+ * The first pause between two writes of the reader's position, if the reader starts far behind. The pause is short, so
+ * that a process that crashes soon after each start still makes progress. The pause doubles after each write, up to
  * `KNOBS.timerPositionMs`.
  */
 const FIRST_STORE_MS = 50;
@@ -47,8 +47,8 @@ interface ShardTimers {
   /** The first timer that was not read yet. */
   position: TimerEntry;
   /**
-   * The reader has yet to read the timers from this one on. During a step, `reached` is ahead of `position`, which
-   * advances only after the page's topics are loaded.
+   * Like `position`, but `reached` advances as soon as a step begins to read a page. `position` advances only at the
+   * end of the step, after the step has waited for the page's topics to load.
    */
   reached: TimerEntry;
   /** The time of the first timer whose topic could not be loaded. Infinity: there is none. */
@@ -158,7 +158,7 @@ export class TimerReader {
     return this.#shards.values().reduce((sum, { loading }) => sum + loading.size, 0);
   }
 
-  /** Notes that the reader must pause although timers are due. `lagMs` includes the pause until the next `step`. */
+  /** Records that the caller postpones a due `step`. Until that step, `lagMs` is at least the length of this pause. */
   notePause(): void {
     this.#pausedAt = Math.min(this.#pausedAt, this.#engine.env.now());
   }
@@ -178,7 +178,8 @@ export class TimerReader {
   willRetry(shard: number): boolean {
     const timers = this.#shards.get(shard);
     if (timers === undefined || !hasSkipped(timers)) return false;
-    // Does not count a retry that lies far beyond `RETURN.mostMs`. A retry is that far off if the clock was set back.
+    // Returns false if nothing is loading and the next step is much further away than the longest retry pause
+    // (`RETURN.mostMs`). That happens if the clock was set back.
     return (
       timers.loading.size > 0 || (this.#steps.get(shard)?.at ?? NEVER) < this.#engine.env.now() + 5 * RETURN.mostMs
     );

@@ -12,7 +12,7 @@ import type { ParkingContext } from './parking-context.ts';
 /**
  * Loads topics by name, and runs a decision on them. It skips the topics of other servers, and those whose rows are
  * damaged.
- * @param maySkip see `TopicRequest`
+ * @param maySkip whether to throw instead of waiting if a topic is slow to load (see `TopicRequest`)
  */
 export async function withTopics<A>(
   engine: ParkingContext,

@@ -1,6 +1,7 @@
 /**
- * Compares payloads, to distinguish a retry from a different enqueue that reuses an idempotency key. It compares the
- * sizes of the payloads first, so a small call cannot make the server parse a large task (Q10).
+ * Compares the payload of an enqueue with that of the stored task with the same idempotency key. Equal payloads mean
+ * that the publisher has repeated its call. Different payloads mean that it has reused the key for another task.
+ * The sizes are compared first, so that a small call cannot make the server parse a large task (Q10).
  */
 import { isDeepStrictEqual } from 'node:util';
 import { encodePayload } from '../../api/validate.ts';

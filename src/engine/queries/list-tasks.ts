@@ -180,8 +180,9 @@ const needsLarge = (page: Page, task: AnyTask, now: number): boolean =>
 const sizeOf = (task: AnyTask): number => taskBytes(task) + contentBytes(task.progress) + contentBytes(task.result);
 
 /**
- * Returns as many of the first `rows` as the page may load at once. It stops when the rows whose large values must be
- * loaded (`needsLarge`) add up to `ANSWER_BYTES`. Also updates `page.readBytes`.
+ * Cuts `rows` off, so that the page does not load too many large values at once. Sums the sizes of the tasks for which
+ * `needsLarge` is true, and cuts after the task with which the sum reaches `ANSWER_BYTES`. Also adds to
+ * `page.readBytes`.
  */
 function firstBytes(page: Page, rows: readonly AnyTask[], now: number): readonly AnyTask[] {
   let largeBytes = 0;

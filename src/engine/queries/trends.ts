@@ -111,11 +111,11 @@ function latestWork(all: readonly Step[], lastEnded: number, enough: number): La
   let attempts = 0;
   for (const step of newestFirst) {
     if (attempts >= enough || step.startsAt <= lastRunAt - LATEST.withinMs) break;
-    // While tasks are still ready or leased, scales the sample's oldest interval down to the attempts still needed. If
-    // 10 are needed and the interval has 1,000, its weight is 0.01. Otherwise its many fast attempts could hide later
-    // slow ones.
-    // A finished job gets no scaling. Its last tasks are often slow, and would look like a slowdown if they dominated
-    // the sample.
+    // While the job runs (tasks are ready or leased), gives the sample's oldest interval a lower weight. If the sample
+    // needs 10 more attempts and the interval has 1,000, the weight is 0.01. Otherwise these 1,000 older attempts could
+    // hide a slowdown in the newer ones.
+    // Once the job has finished, all weights are 1. A job's last tasks are often slow, and would look like a slowdown
+    // if they dominated the sample.
     const weight = ready + leased > 0 && attempts > 0 ? Math.min(1, (enough - attempts) / attemptsOf(step)) : 1;
     latest.push({ ...step, weight });
     attempts += attemptsOf(step);

@@ -49,8 +49,8 @@ export async function watchLeases(
       watched.push({ ...token, text });
     else unknown.push({ leaseId: text, ...LOST });
   }
-  // `execute` delays this answer until a commit confirms that this server still owns its topics. After a failover, the
-  // `unknown` leases may be valid on the new owner.
+  // Answers through `execute`, which waits for a commit. The commit proves that this server still owns its topics.
+  // Without that proof, a server that has lost a topic in a failover could report the new owner's valid leases as lost.
   if (unknown.length > 0) return engine.execute(() => ({ ended: unknown }));
   const read = () =>
     engine.execute(
@@ -79,8 +79,8 @@ function endedAmong({ state, leases, owns }: Engine, watched: readonly Watched[]
   );
   const ended = withinBytes(
     watched.filter((_, index) => !isHeld[index]),
-    // Estimates the task's size as the largest row size in any log of its topic. The task may have moved to another
-    // log, and its payload may have grown.
+    // Estimates the task's size as the largest row size in any log of its topic. The log that the lease id names is not
+    // enough: the task may have moved to another log since, with a larger payload.
     ({ place }) => Math.max(0, ...state.topic(place.topic).logs.map((log) => largeBytesAt(log, log.trimmed))),
   );
   const all = forAll(ended, ({ text, place }) => ({ leaseId: text, ...whyEnded(state, state.get('task', place)) }));

@@ -111,7 +111,7 @@ function orderBlockers(engine: Engine, topic: Topic, namesTasks: boolean): reado
 const runNow = (topic: string, id: string): string =>
   `Wait until then, or: ebbmark reschedule ${shellWord(topic)} ${shellWord(id)} --delay 0s`;
 
-/** The first task that waits for its next attempt. In an ordered topic, it is among the first open tasks. */
+/** Finds the task that blocks an ordered topic while it awaits a retry. Searches only the log's first open tasks. */
 function firstRetry({ state }: Engine, { name, logs }: Topic): TaskRow | undefined {
   const { tier, open } = logs.find((log) => log.tier < TIERS && log.delayed > 0)!;
   const places = [...first(open ?? [], KNOBS.stepRows)].map((id) => ({ topic: name, tier, id }));

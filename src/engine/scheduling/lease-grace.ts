@@ -20,9 +20,9 @@ const LEASE_GRACE_MS = 10_000;
  */
 const WORKING_SECONDS = 40;
 /**
- * Replaces `WORKING_SECONDS` when the completion scanner checks a lease. It is two grace periods longer, because the
- * lease reaper may sleep until a grace period ends. With equal limits, the scanner could report a lease as stalled
- * while the reaper is still asleep.
+ * The completion scanner uses this limit instead of `WORKING_SECONDS`. When a lease reaches `WORKING_SECONDS`, the
+ * lease reaper may still sleep until the end of the lease's last grace period. So the scanner waits two grace periods
+ * longer. Otherwise it could report the lease as stalled before the reaper wakes up.
  */
 export const SCANNER_WORKING_SECONDS = WORKING_SECONDS + (2 * LEASE_GRACE_MS) / 1_000;
 /** The size limit of each of the caches `#refusedAt` and `#evictedAt`. */
@@ -48,12 +48,12 @@ export class LeaseGrace {
     },
   });
   /**
-   * When `#refusedAt` evicts a lease, this cache keeps the lease's time under its topic. All leases of that topic
-   * without an entry in `#refusedAt` then use this time. Without this fallback, a flood of forged lease ids could evict
-   * real leases, and end their grace early (Q10).
+   * When `#refusedAt` evicts an entry, this cache keeps the entry's time under the name of its topic. `until` uses that
+   * time for all leases of the topic that have no entry in `#refusedAt`. Without this fallback, a flood of reports with
+   * forged lease ids could evict the entries of real leases, and end their grace early (Q10).
    */
   readonly #evictedAt = new LRUCache<string, number>(cacheLimit());
-  /** The times of the last durable commits that were at least a second apart, the oldest first. */
+  /** The time of one durable commit in each of the latest working seconds (see `WORKING_SECONDS`), oldest first. */
   readonly #workedAt: number[] = Array(SCANNER_WORKING_SECONDS).fill(NEVER);
 
   constructor(

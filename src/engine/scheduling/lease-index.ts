@@ -101,7 +101,7 @@ export class LeaseIndex {
     return this.#size - (this.#size > mostPerKey ? this.#beyond('count', mostPerKey) : 0);
   }
 
-  /** Returns by how many bytes the API keys exceed a limit of `most` pinned bytes each, summed over all keys. */
+  /** Sums the pinned bytes that each API key holds beyond `most`. With `most` 10, keys with 5 and 12 bytes give 2. */
   pinnedBytesBeyond(most: number): number {
     // `#beyond` can be too high, because it counts a shared topic once for each key. So the result is capped at
     // `pinnedBytes - most`, in which each topic counts once.

@@ -23,8 +23,8 @@ const searchesOf = ({ names, prefixes, order, tiers }: CheckedLease): number =>
 export interface Waiter {
   readonly request: CheckedLease;
   /**
-   * Whether the waiter stands for another server (a peer). It only reports ready tasks, and the peer leases them with a
-   * later call.
+   * Whether the waiter is the long poll of another server (a peer). Such a waiter leases nothing. It only tells the
+   * peer that tasks are ready, and the peer leases them with a later call.
    */
   readonly isPeer: boolean;
   /**
@@ -48,8 +48,8 @@ interface WaiterEvents {
   /** Runs when a peer was told about a topic's ready tasks. The peer may lease only some of them, or none. */
   toldPeer(topic: Topic): void;
   /**
-   * Runs when a woken call must decide again, usually after a read. After that decision, the listener must offer the
-   * topic's remaining tasks to other waiters.
+   * Runs when `Waiter.serve` returns a promise: the call that `topic` has woken must try again, usually after a read.
+   * After that try, the listener must offer the topic's remaining tasks to other waiters.
    */
   undecided(topic: Topic, hasLeased: Promise<boolean>): void;
 }
@@ -66,7 +66,8 @@ const ANY_TIER = tierBits(null);
 const tiersOf = ({ request }: Waiter): number => tierBits(request.tiers);
 
 /**
- * An extra bit for the values of `#exhausted`, above the tier bits. If it is set, all waiters of the group are woken.
+ * An extra bit for the values of `#exhausted`, above the tier bits. It means that `wakeFor` has already woken all
+ * waiters of the group, whatever their tiers.
  */
 const ALL_WOKEN = 1 << TIERS;
 

@@ -4,7 +4,8 @@
  *
  * The order is a weighted round robin: a topic gets `weight` turns in a row, and then goes to the back. `Topic.rank` is
  * its position. If a call asks for only some of the topic's ready tiers, the topic goes to the back only in those tiers
- * (`Log.rank`). Otherwise a worker for urgent tasks would starve the other tasks of that topic.
+ * (`Log.rank`). Otherwise a worker that leases only urgent tasks would keep sending the whole topic to the back, and
+ * other workers would never reach the topic's less urgent tasks.
  *
  * The topics of each tier are kept in search trees sorted by name, so the topics of a prefix form one range. A lease
  * call thus finds each topic in logarithmic time, whichever names or prefixes it asks for.
@@ -75,7 +76,7 @@ export class ReadyTopics {
     return isNew;
   }
 
-  /** Whether a topic is in the tree of each tier in which it has ready tasks. */
+  /** Whether a topic is in the tree of each tier in which it has ready tasks, and in no other tree. */
   has(topic: Topic): boolean {
     return topic.readyTrees === treesOf(topic);
   }
@@ -96,7 +97,7 @@ export class ReadyTopics {
     this.#setTrees(topic, 0);
   }
 
-  /** Counts the turns that a topic has used in a call for these tiers. After `weight` turns, it goes to the back. */
+  /** Counts the turns that a lease call for `tiers` has used. After `weight` turns, the topic goes to the back. */
   countTurns(topic: Topic, tiers: Selection['tiers'], turns: number, undo: UndoLog): void {
     const logs = logsWithin(topic, tiers);
     for (const served of logs ?? [topic]) {

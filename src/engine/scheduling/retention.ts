@@ -2,10 +2,11 @@
  * The retention is the time for which a settled task stays in the store. This file decides which tasks can be deleted,
  * and when.
  *
- * Settlements set trim marks (`state/trim-marks.ts`). When the retention of a mark is over, all tasks below the mark
- * are deleted. A long-running task holds the completion cursor back, but must not keep later tasks from being deleted
- * (Q5). So a due mark also deletes each segment (run of ids) between the cursors that has no open task, unless a later
- * mark keeps that segment.
+ * A trim mark (`state/trim-marks.ts`) stands for the tasks of a log that were settled in one time window. When the
+ * window ends, the mark closes and records the completion cursor. One retention later, the log trimmer deletes:
+ * - All tasks below that recorded cursor.
+ * - Each segment (run of ids) between the log's cursors that has no open task, unless a later mark lists the segment in
+ *   `kept`. So a long-running task holds the completion cursor back, but not the deletion of later tasks (Q5).
  *
  *     open mark ──window over──▶ closed mark ──retention over──▶ tasks deleted
  */
@@ -32,7 +33,8 @@ const trimTime = (log: Log, { at, spanMs }: TrimMark): number =>
   at + Math.max(spanMs, windowMs(log)) + log.topic.settings.retentionMs;
 
 /**
- * An open trim mark's window is extended up to this far beyond now, so that the next settlements need not update it.
+ * When a settlement extends an open trim mark, the mark's `spanMs` reaches up to this far into the future. The
+ * settlements during that time then need not extend the mark again.
  */
 const SPAN_STEP_MS = 10_000;
 const spanUntil = (log: Log, at: number, now: number): number =>
@@ -45,8 +47,9 @@ function hasOpenMark(log: Log, settledAt: number): boolean {
 }
 
 /**
- * Limits deletions between a log's cursors: a segment (run of ids) there may be deleted only if it lies wholly below
- * the returned id. That protects the log's last task, even if it is settled. A load would report its absence as damage.
+ * Returns the id below which the log trimmer may delete whole segments (runs of ids) between the cursors. The id is at
+ * most `nextId - 1`, so such a deletion spares the log's last task, even if that task is settled. The loader may check
+ * that the last task exists, and would report a missing one as damage.
  */
 export const keptFrom = ({ scanCursor, nextId }: Pick<Log, 'scanCursor' | 'nextId'>): number =>
   Math.min(scanCursor, nextId - 1);
@@ -193,8 +196,9 @@ export class Retention {
   }
 
   /**
-   * Whether the segment of the settled task `id` must be added to `mark.kept`, which protects it from early deletion.
-   * Only segments above the completion cursor's segment need that. The others are deleted only up to `TrimMark.to`.
+   * Whether the segment of the settled task `id` must still be added to `mark.kept`. That list stops older marks from
+   * deleting the segment before the task's retention is over. The completion cursor's segment and lower ones need no
+   * entry: a mark deletes there only below its `to`, where all tasks were settled before that mark closed.
    */
   #lacksSegmentOf(log: Log, mark: TrimMark | undefined, id: number): boolean {
     const segment = this.#segmentOf(id);

@@ -126,8 +126,9 @@ export class Scheduler {
       env.timer(KNOBS.peerOfferMs, () => {
         // Undefined if the topic was evicted meanwhile. `Feeder.onEvicted` has then woken the waiting calls.
         const topic = topics.get(name);
-        // Another server (a peer) was told of the topic's tasks, but may have left some. So this offers the topic twice
-        // more. Each peer that is woken does the same, so the number of woken peers doubles every `KNOBS.peerOfferMs`.
+        // Another server (a peer) was told of the topic's tasks, but may not have leased them all. So this offers the
+        // topic twice, which can wake two more peers. `toldPeer` then runs for each of those peers. So while tasks
+        // remain, the number of woken peers doubles every `KNOBS.peerOfferMs`.
         if (topic !== undefined) [topic, topic].forEach(offerAgain);
       });
     };
@@ -252,9 +253,9 @@ export class Scheduler {
     let waitingAt = Number.POSITIVE_INFINITY;
     for (const { open, wakeAt, expiries, scanCursor, nextId } of logs) {
       if (open !== null) openAt = Math.min(openAt, open.nextAt);
-      // `wakeAt` is when a waiting task may next expire. If the log has `expiries` (an expiry time for each block of
-      // ids), each run of the task expirer must check all blocks. So `wakeAt` is then rounded up to a tick, to make
-      // runs rarer.
+      // `wakeAt` is the earliest time at which a waiting task may expire. Rounds that time up to a tick if the log has
+      // `expiries` (an expiry time for each block of ids). The task expirer checks all blocks of such a log in each
+      // run, so it should run less often.
       if (wakeAt !== null && scanCursor < nextId)
         waitingAt = Math.min(waitingAt, expiries === null ? wakeAt : nextTick(wakeAt));
     }

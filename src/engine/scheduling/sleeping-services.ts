@@ -1,6 +1,7 @@
 /**
- * Tracks the services that sleep in the middle of their work. Each sleep has its own system timer, not a shared one.
- * The completion scanner sleeps here too: if a shared timer were lost, the scanner would never wake to repair it.
+ * Tracks the services that sleep in the middle of their work, so that the rescuer can wake a service whose timer was
+ * lost. Each sleep has its own `env.timer`. With one shared timer, losing that timer would also stop the completion
+ * scanner, which sleeps here too. Then nothing would start the repair.
  */
 import type { Environment } from '../../api/environment.ts';
 import { isOverdue } from '../scanner-protocol.ts';

@@ -34,8 +34,9 @@ async function promotePage(engine: Engine, topic: string, run: DelayedRun): Prom
   if (log === undefined) return null;
   // Sends the topic's unsent changes to the store, so that the read below sees them.
   if (state.changedTopics.has(log.topic)) engine.commits.flush();
-  // The read continues at `cursor`, where the last page ended. That skips the tombstones that moved rows leave on
-  // Cassandra. If a new task is due at or before the cursor, the read starts at `wakeAt` instead.
+  // Continues at `cursor`, where the last page ended. The earlier pages have left tombstones on Cassandra, and this
+  // avoids reading them. If a task was added since the last read and is due at or before the cursor, continuing would
+  // miss that task. The read then starts at `wakeAt`, as for the first page.
   const first = { topic, dueAt: log.wakeAt ?? 0, uid: '' };
   const from = cursor !== null && cursor.dueAt < run.nextAt ? cursor : first;
   run.nextAt = Number.POSITIVE_INFINITY;
@@ -52,8 +53,8 @@ async function promotePage(engine: Engine, topic: string, run: DelayedRun): Prom
       else move(state, row, { tier: tierIn(state.topic(topic), row.priority) }, {}, now);
     });
     const unread = left[due.length] ?? (log.delayed > 0 ? page.next : null);
-    // If this page had a purged task, makes the promoter run again soon. A debounced task may have been waiting for the
-    // purged task to end (see `HELD`). That debounced task is now released, and may already be due.
+    // Runs the promoter again soon if this page has cancelled a purged task. The end of that task can release a
+    // debounced task with the same message id (see `HELD`), and the released task may already be due.
     const releasedAt =
       due.some(({ era }) => era < log.topic.era) && log.delayed > 0 ? now + 1 : Number.POSITIVE_INFINITY;
     const next = Math.min(unread?.dueAt ?? Number.POSITIVE_INFINITY, run.nextAt, releasedAt);

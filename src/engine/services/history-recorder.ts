@@ -129,8 +129,9 @@ export class HistoryRecorder {
     const sums = sumByScope<ScopeEvents>([
       ...[...this.#weights.keys(), ...this.#yesterday.scopes].map(noEvents),
       ...(current === null ? [] : samplesOf(current)),
-      // `runnersUp` has the counts that this server left out of the row. They are added only if this server was the
-      // last to write the row. Another server may have put the same events into the row, and they would count twice.
+      // Adds the events that this server left out of its last version of the row (`runnersUp`), but only if that
+      // version is still the stored one. If another server has written the row since, that server may have included
+      // the same events, and they would count twice.
       ...(current !== null && last?.row.endsAt === current.endsAt ? last.runnersUp : []),
       ...events,
     ]);
@@ -198,8 +199,8 @@ function ignoreFailover(error: unknown): void {
 }
 
 /**
- * Returns, for each chart span, the stored `history` row under the key for the time `at`. Keys are reused, so the row
- * may be from an earlier time. Returns an empty list if this server no longer owns shard 0.
+ * Returns one `history` row for each chart span: the row in the ring slot of the time `at`. A ring reuses its slots, so
+ * the row may still hold an older interval. Returns an empty list if this server no longer owns shard 0.
  * @throws CacheMiss
  */
 function currentRows({ state, owns }: Engine, at: number): readonly (HistoryRow | null)[] {

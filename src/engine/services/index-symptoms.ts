@@ -15,9 +15,9 @@ import { dueTime } from '../state/task-row.ts';
 import { areMarksAhead } from '../state/trim-marks.ts';
 
 /**
- * A log's timer is *distant* if it fires later than this from now. `isUntimed` and `mayBeMissedByFeeder` are lenient
- * with a nearer timer, even if the log's work is due earlier. A clock jump may have made that timer late, and it will
- * soon load the topic anyway.
+ * `isUntimed` and `mayBeMissedByFeeder` tolerate a late timer if that timer fires within this time from now. A timer is
+ * late if the log's work is due before it fires. A clock jump can cause that without any bug, and the timer will soon
+ * load the topic anyway.
  */
 const DISTANT_TIMER_MS = 180_000;
 
@@ -53,8 +53,9 @@ export async function indexSymptoms(
     return isMissedByFeeder(engine, one) ? wakeUpSymptomOf(engine, one) : [];
   });
   await withTopics(engine, outdated, (topics) => topics.forEach(engine.indexEntries.correct, engine.indexEntries));
-  // The rescuer repairs a log only if two checks return the same evidence (the last argument). Here the evidence is the
-  // index columns. With `log.version`, a busy log would never be repaired, because its version keeps changing.
+  // The rescuer checks each symptom twice, and repairs the log only if `Symptom.evidence` has not changed in between.
+  // So this passes the index columns as evidence. With `log.version`, a busy log would never be repaired, because its
+  // version keeps changing.
   for (const log of [...unindexed, ...committedLogs(engine, scannedLogs).filter((one) => lacksEntry(engine, one))])
     symptoms.push(symptomOf(engine, log, [log.lane, log.listedAt, log.timerAt]));
   return symptoms;
@@ -147,10 +148,12 @@ function isLost(engine: Engine, log: CheckpointRow, readsTimers: (shard: number)
 }
 
 /**
- * A cheap first version of `isMissedByFeeder`. Only if it returns true does `readLogs` read the topic's own settings.
+ * Runs `isMissedByFeeder` without knowing the topic's own settings. `readLogs` reads those settings if the result is
+ * true, and saves that read for a log that looks healthy.
  *
- * A limit inherited from a prefix could explain why a log waits, but the topic's own settings may lift that limit. So
- * this check assumes `DEFAULT_SETTINGS`. It uses the inherited settings in only two cases:
+ * At this point, `stored.settings` has only the settings inherited from prefixes. An inherited limit would make a
+ * waiting log look healthy, although the topic's own settings may lift that limit. So this check uses
+ * `DEFAULT_SETTINGS`, which have no limits. It trusts the inherited settings in only two cases:
  * - A prefix pauses the topic. The topic's own settings cannot undo that.
  * - A timer will soon load the topic. Overlooking a fault then does no harm.
  */
@@ -169,8 +172,9 @@ function isMissedByFeeder({ feeder, store, env }: Engine, stored: StoredLog): bo
 }
 
 /**
- * Whether `log.timerAt` could be the end of a limit that holds the log's tasks back. For example, a cooldown of one
- * minute can explain a timer in 30 seconds. A timer in a day must be for expiry or retention instead.
+ * Whether the log's tasks may be waiting for a limit of the topic, with `log.timerAt` set to wake the topic. Example: a
+ * topic has a cooldown of one minute, and no leases. A timer in 30 seconds may be the end of the cooldown, so the
+ * result is true. A timer in a day must be for something else, such as expiry, so the result is false.
  */
 function mayAwaitTimer({ log, settings }: StoredLog, now: number): boolean {
   const { blockedUntil, minIntervalMs, cooldownMs, rate } = settings;

@@ -76,7 +76,10 @@ export class KeyedJob implements Service, SystemTimer {
     });
   }
 
-  /** The callbacks that the job depends on: the timer of its retries, and its own wake-up. */
+  /**
+   * The two callbacks that the job depends on: the timer of `#retries`, and `#wakeUp` (represented by `this`). The
+   * rescuer checks that neither was lost.
+   */
   get systemTimers(): readonly SystemTimer[] {
     return [this.#retries, this];
   }

@@ -18,8 +18,8 @@ export async function cleanPrefix(engine: Engine, prefix: string): Promise<void>
       if (state.get('prefix', { slot: empty.slot })?.version === empty.version) putSlot(engine, empty.slot, FREE_SLOT);
     });
   }
-  // Sets a timer to try again if the row still exists. Servers that do not own the row do so too, because they may
-  // become its owner.
+  // Sets a timer to run `cleanPrefix` again if the empty row still exists. A server that does not own the row sets the
+  // timer too, because that server may become the owner later.
   cleanLater(engine, prefix);
 }
 

@@ -114,9 +114,9 @@ export class Rescuer {
     // Ignores topics below a prefix whose settings are being changed. The feeder gets the new settings only after their
     // commit, so until then it may seem to have missed a topic.
     const symptoms = ofIndexes.filter(({ topic }) => !engine.topicScan.isRescheduling(topic));
-    // Loads the topics with a stuck cursor or stalled tasks, because the checks below need them in memory. Leaves out
-    // topics with an index symptom: once such a topic is loaded, its symptom disappears, and the fault would go
-    // uncounted.
+    // Loads the topics with a stuck cursor or stalled tasks, because the checks below need them in memory. Does not
+    // load a topic for which `indexSymptoms` has found a symptom. The load would make that symptom disappear before the
+    // rescuer's second check, so the rescuer would not report the fault.
     const suspicious = owned.filter(({ isCursorStuck, stalledIds }) => isCursorStuck || stalledIds.length > 0);
     const toLoad = new Set(suspicious.map(({ topic }) => topic));
     for (const { topic } of symptoms) toLoad.delete(topic);
@@ -201,16 +201,16 @@ export class Rescuer {
     ] as const;
     return kinds.flatMap(([what, job, queue, at]): readonly Symptom[] => {
       const timer = queue.get(topic.name);
-      // Checks the timer's own time as well as `at`, the time when the work is due. For the retention, each settlement
-      // can postpone `at`. So in a busy topic, checking only `at` might never reveal a lost timer.
+      // Reports a symptom if the work (`at`) or its timer (`timer.at`) is overdue. Checking only `at` could miss a lost
+      // timer: in a busy topic, each settlement can postpone the `at` of the retention, so `at` is never overdue.
       if (at === null || !isOverdue(Math.min(at, timer?.at ?? at), env.now()) || job.has(topic.name)) return [];
       const repair = (): void => {
         queue.clear(topic.name);
         job.add([topic.name]);
       };
-      // The rescuer repairs only if two checks find the same `evidence`, so the evidence must change while the job
-      // makes progress. Each step of the job sets a new `timer`. `at` is only the fallback, because it can stay the
-      // same during a long deletion.
+      // The rescuer repairs only if both of its checks find the same `evidence`. So the evidence must change while the
+      // job makes progress. `timer` does, because each step of the job sets a new one. `at` can stay the same during a
+      // long deletion, so `at` serves as evidence only if the topic has no timer.
       return [{ kind: 'timers', topic: topic.name, what, evidence: [topic, timer ?? at], repair }];
     });
   }
@@ -249,7 +249,8 @@ export class Rescuer {
     const [{ engine }, { purgeFinisher }, { name }] = [this.#context, this.#jobs, topic];
     const isStalled = () => topic.row?.purging === 1 && !purgeFinisher.has(name) && !engine.purges.has(name);
     const repair = async (): Promise<boolean> => {
-      // Waits for a commit, and checks again. A purge also looks stalled while it waits for its own first commit.
+      // Waits for a commit, and checks again, to rule out a purge that has only just begun. Until its first commit is
+      // durable, such a purge looks stalled too.
       await engine.step(name, () => null);
       if (!isStalled()) return false;
       purgeFinisher.add([name]);

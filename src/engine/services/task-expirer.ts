@@ -71,8 +71,9 @@ interface Progress {
   /** The earliest expiry time among the remaining tasks that the expirer has read. */
   readonly earliest: number;
   /**
-   * The block's due time in `expiries` before the first step. After the last step, the expirer updates that time only
-   * if it still has this value. If another call has changed it, the new time stays, so the block will be read again.
+   * The block's time in `expiries` before the first step. The last step compares it to detect a concurrent change: a
+   * call may give a task an earlier expiry after the expirer has read that task. Such a call lowers the block's time.
+   * The expirer then keeps the lowered time, and so reads the block again.
    */
   readonly dueAt: number;
 }

@@ -24,8 +24,9 @@ export interface CacheEntry {
   /** Whether the cache has dropped the entry. The list of dirty entries may still contain it. */
   isEvicted: boolean;
   /**
-   * The value of the counter `RowCache.#writes` when the row was last loaded, written or sent to the store. A `Pin`
-   * records the same counter in `writes`, and protects the row from eviction if `sequence >= pin.writes`.
+   * When the row was last loaded, written or sent to the store, measured by the counter `RowCache.#writes`. A `Pin`
+   * protects all rows that were used in one of these ways since the pin was taken: the cache does not evict a row with
+   * `sequence >= pin.writes`.
    */
   sequence: number;
   /** The estimated memory of the row. */

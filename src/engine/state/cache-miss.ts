@@ -64,11 +64,11 @@ export class CacheMiss {
 }
 
 /**
- * Returns the name that identifies the tenant of these requests: the first topic or schedule that they ask for. Empty:
- * they ask for neither.
- *
- * If the requests ask for several topics, returns the topics' common prefix. Otherwise a load for several tenants would
- * have to wait in the first tenant's queue (Q10).
+ * Returns the name under which a load waits for its turn, so that tenants get fair shares (Q10):
+ * - With several `TopicRequest`s, the common prefix of their topics. Otherwise a load for several tenants would have to
+ *   wait in the first tenant's queue.
+ * - Else the name of the first topic or schedule that a request refers to.
+ * - Else the empty string.
  */
 export function topicOf(requests: readonly LoadRequest[]): string {
   const topics = requests.flatMap((request) => ('topic' in request ? request.topic : []));
@@ -92,8 +92,8 @@ export function forAll<I, R>(items: readonly I[], decide: (item: I, index: numbe
       return decide(item, index);
     } catch (error) {
       if (error instanceof CacheMiss) requests.push(...error.requests);
-      // Ignores errors after the first cache miss. The item that missed may have left half-done changes, which can make
-      // later items fail. A real error is thrown again when the decision reruns.
+      // Rethrows an error only if no item has missed the cache yet. An item that missed may have left half-done
+      // changes, which can make later items fail. A real error occurs again when the decision reruns.
       else if (requests.length === 0) throw error;
       // Throws the misses collected so far once the decision is too large. Going on would be unbounded work, because
       // each further item could cost as much as the earlier ones (Q10).

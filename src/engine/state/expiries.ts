@@ -51,9 +51,11 @@ export class Expiries extends Deadlines {
   }
 
   /**
-   * Records the earliest expiry time that the task expirer has found in a block, and marks the block as read.
+   * Records the earliest expiry time that the task expirer has found in a block. If the block is the next one to read
+   * in `unread`, also removes it and all earlier blocks from that range.
    * @param earliest Infinity: no task of the block expires
-   * @param first the block of the scan cursor. After a rollback, it may be lower than the value that `nextBlock` got
+   * @param first the block of the scan cursor now. A rollback may have moved the cursor back since `nextBlock`. The
+   * blocks that `nextBlock` has skipped must then stay in `unread`
    */
   finish(block: number, earliest: number, first: number, undo: UndoLog): void {
     this.set(block, earliest === Number.POSITIVE_INFINITY ? undefined : earliest, undo);

@@ -63,9 +63,9 @@ export const areCursorsInOrder = ({ trimmed, completionCursor, scanCursor, nextI
   0 <= trimmed && trimmed <= completionCursor && completionCursor <= scanCursor && scanCursor <= nextId;
 
 /**
- * Whether the loader must check that a log's last task (`nextId - 1`) exists. If damage has made `nextId` far too high,
- * each walk over the log would be endless. The signs of such damage are a very long log, or many more ids after the
- * scan cursor than ready tasks.
+ * Whether a log may end before its `nextId`, so that the loader must check that task `nextId - 1` exists. If damage has
+ * made `nextId` far too high, each walk over the log would be endless. Either of two signs triggers the check: the log
+ * is very long, or it has many more ids after the scan cursor than it has ready tasks.
  */
 export const mayEndEarly = ({ trimmed, scanCursor, nextId, ready }: Checkpoint): boolean =>
   nextId - trimmed > KNOBS.stepRows ** 2 || nextId - scanCursor - ready > KNOBS.stepRows;

@@ -31,8 +31,9 @@ export class LimitClock {
   }
 
   /**
-   * Like `now`, but also records any jump of the wall clock so far. Use it for an event whose wall-clock time goes to
-   * the store. `pastTime` can then tell the jumps after the event from those before it.
+   * Returns the monotonic time, like `now`, but also reads the wall clock. Use it for an event whose wall-clock time
+   * goes to the store. `pastTime` dates each jump at the last reading before it. Without this reading, a jump after the
+   * event could be dated before the event. The event would then seem older than it is, and a limit would end early.
    */
   stamp(): number {
     return this.#read().now;

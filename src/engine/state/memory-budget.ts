@@ -39,8 +39,9 @@ const KEY_PREFIX_SETTINGS = { bytes: 1_500_000, share: 1 / 32 };
  */
 const OVERFULL_SHARE = { skippable: 1.25, needed: 1.5 };
 /**
- * Topics with due work trigger backpressure only if they take at least this share of the budget. The threshold is
- * low, because `dueBytes` leaves out the topics' prefixes, which can take six times as much memory.
+ * Overfull memory triggers backpressure only if topics with due work take at least this share of the budget. The share
+ * is low, because `dueBytes` counts only the topics themselves. Each topic also keeps the state of its prefixes in
+ * memory, which can take six times as much.
  */
 const DUE_SHARE = 1 / 16;
 /** The memory of a schedule's timer and name. */
@@ -105,10 +106,11 @@ export class MemoryBudget {
   }
 
   /**
-   * Whether memory is overfull, and topics with due work are a cause. Only then do loads wait (backpressure). The two
-   * other causes are no reason to wait:
-   * - Running calls hold topics. They free these topics when they end.
-   * - This server has inherited leases from another server. Settling them needs loads.
+   * Whether memory is overfull, and topics with due work (topics that wait for a service) take at least `DUE_SHARE` of
+   * the budget. Only then does backpressure delay the loading of topics. A delay would not help if memory is overfull
+   * for another reason:
+   * - Running calls keep topics in memory. Those topics can be evicted as soon as the calls end.
+   * - This server has inherited leases from another server. Settling those leases frees memory, but needs loads.
    */
   get isOverfullOfDueWork(): boolean {
     return this.isOverfull(true) && this.#residents.dueBytes >= this.#limitBytes * DUE_SHARE;

@@ -175,7 +175,10 @@ export class Prefix {
 
 /** The resident prefixes, and the settings of all prefixes. */
 export class Prefixes {
-  /** The version of the row `PREFIXES_VERSION` at the last complete refresh. Null: there was no such refresh yet. */
+  /**
+   * How many changes the table `prefix` had when `refreshPrefixes` last caught up with all of them. Null: no refresh
+   * has caught up yet.
+   */
   refreshedVersion: number | null = null;
   readonly slots = new PrefixSlots();
   /** For each shard, its resident prefixes by name. */

@@ -1,9 +1,10 @@
 /**
- * A read pool shares memory among tenants, like a `FairSemaphore`. But calls may hold this memory for seconds, for
- * example in the write throttle, so taking turns is not enough (Q10).
+ * A read pool is a memory budget that tenants share (Q10). Callers reserve bytes from its main pool, a `FairSemaphore`
+ * at which tenants take turns. Turns alone are not enough: one tenant's calls can hold all bytes for seconds, for
+ * example while they wait in the write throttle.
  *
- * A prefix that holds more than half of the pool is *dominant*. While the pool is full, reservations outside such
- * a prefix use a spare pool, and so never wait for it.
+ * A prefix is *dominant* if its topics hold more than half of the main pool. While the main pool is full, topics
+ * outside a dominant prefix reserve from a spare pool instead. So they need not wait for that prefix's calls.
  *
  * There is one spare pool for each prefix depth, so that one tenant cannot fill the spare pool that others need.
  * Suppose `a/x/` is dominant, and so `a/` is too. Reservations for `a/y/` then use the spare pool of depth 2, and those
@@ -21,7 +22,8 @@ import { prefixesOf } from './prefixes.ts';
 export const SPARES = { small: () => 1 / 32, large: (depth: number) => [0, 1 / 2, 1 / 4][depth] ?? 1 / 32 };
 /**
  * The largest reservation that the spare pool of a depth accepts, as a multiple of the main pool's capacity. Deeper
- * pools get lower limits, because one tenant can use all pools deeper than its own prefix at the same time.
+ * pools get lower limits, because one tenant can fill several of them at once. For example, the tenant `a/` can use the
+ * pools of depth 2 and more, through topics such as `a/x/t` and `a/x/y/t`.
  */
 const largestShareAt = (depth: number): number => [0, 2, 1 / 2][depth] ?? 1 / 8;
 
@@ -76,8 +78,8 @@ export class ReadPool {
   }
 
   /**
-   * Selects the spare pool for a caller. Among the dominant prefixes that do not contain the caller's topic, the
-   * shortest one gives the pool's depth.
+   * Selects the spare pool for a caller. It finds the shortest dominant prefix that does not contain the caller's
+   * topic, and returns the pool of that prefix's depth. The header of this file has an example.
    * @param own the prefixes of the caller's topic, the shortest first
    * @returns undefined if there is no such dominant prefix, or if `bytes` is too large for that pool
    */

@@ -136,8 +136,9 @@ export class RowCache {
   /**
    * Removes from `#dirty` the rows that a rollback has restored to their stored version. Call it after each rollback.
    *
-   * The order of `#dirty` is the order of the changes in the next commit, and a rollback adds rows newest first. If
-   * these rows stayed and were changed again, the commit would list their changes in that reversed order.
+   * This keeps the changes of the next commit in order. A commit lists its changes in the order of `#dirty`. A rollback
+   * undoes the newest change first, so it adds rows to `#dirty` in reverse order. If the rows stayed there, later
+   * changes to them would be committed in that reverse order.
    */
   cleanRestored(): void {
     for (const cached of this.#dirty) cached.isDirty = cached.row !== cached.stored;

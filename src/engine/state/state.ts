@@ -214,7 +214,7 @@ export class State {
     return this.#decision.firstTopic;
   }
 
-  /** The cost of the latest decision's deletions: the sum of `rows` over its `trim` calls. */
+  /** How many rows the latest decision has deleted with `trim`. A large task counts as several rows. */
   get trimmedRows(): number {
     return this.#decision.trimmedRows;
   }
@@ -330,7 +330,8 @@ export class State {
     this.#unsent = { trimmed: [], stored: new Map(), topics: new Set() };
     const changes = this.#cache.takeChanges();
     for (const [target, before] of stored) {
-      // The version alone cannot tell a new row, because a damaged row in the store may have version 0 too.
+      // A row is new if the store does not have it yet. Version 0 alone does not prove that, because a damaged row that
+      // was loaded from the store may have version 0 too.
       const isNew = !target.wasLoaded && before.version === 0;
       changes.push({ table: target.table, before: isNew ? null : before, after: target.nextRow() } as Change);
     }

@@ -31,9 +31,9 @@ export const rowsWithinBytes = (log: RowSizes, from: number, maxBytes = KNOBS.st
   Math.max(1, Math.floor(maxBytes / largeBytesAt(log, from)));
 
 /**
- * Estimates the total size of the large rows among `count` tasks of a log, starting at an id. For tasks from the scan
- * cursor on, it uses the average size of the log's waiting tasks. `largeBytesAt` alone would be far too high if only a
- * few tasks are large.
+ * Estimates the total size of the large rows among `count` tasks of a log, starting at the id `from`. Each task counts
+ * as `largeBytesAt`, an upper bound that is far too high if only a few tasks are large. So if `from` is at or after the
+ * scan cursor, each task counts as at most the average size of the log's waiting tasks.
  */
 export function likelyBytesOf(
   log: RowSizes & Pick<CheckpointRow, 'bytes' | 'ready' | 'delayed' | 'scanCursor'>,

@@ -62,8 +62,8 @@ export function valueIn(state: State, task: Task, name: ContentRow['name']): Con
   const row = state.get('content', sized({ topic: task.topic, uid: task.uid, name }, task[name]));
   if (row?.value === LOST_CONTENT) throw missingContent(name, task.topic);
   if (row !== null) return row.value;
-  // Missing content of a settled task is not damage, so this reports `task-not-found`. After the retention was
-  // shortened, the store may delete the content while the task is still cached.
+  // Reports `task-not-found` instead of damage if the task is settled. If a user has shortened the retention, the store
+  // may have deleted the content already, while the task's row is still cached.
   if (isSettled(task)) throw new QueueError('task-not-found');
   throw missingContent(name, task.topic);
 }

@@ -127,5 +127,5 @@ export const changed = <R extends { readonly version: number }>(row: R, patch: P
   version: row.version + 1,
 });
 
-/** A faster `changed` for leases and acks. Returns a writable copy of a task with the next version. */
+/** Returns a writable copy of a task, with the next version. It is faster than `changed`, so leases and acks use it. */
 export const successor: (row: TaskRow) => { -readonly [C in keyof TaskRow]: TaskRow[C] } = COLUMNS.task.nextVersion;

@@ -221,7 +221,7 @@ export class Topic {
   group: ResidentGroup | null = null;
   older: Topic | null = null;
   newer: Topic | null = null;
-  /** The topic's `estimatedBytes` when it joined its group. The group subtracts this when it removes the topic. */
+  /** The bytes that the topic adds to the total of `group`: its `estimatedBytes` at the time when it joined. */
   countedBytes = 0;
   /** The number of the latest commit that may hold a change of the topic. Eviction waits until that one is durable. */
   lastCommit = 0;
@@ -396,9 +396,9 @@ export class Topic {
   }
 
   /**
-   * Whether the topic's next task lies behind more purged tasks than one lease call may cancel. Lease calls then skip
-   * the topic. Otherwise calls that lease by priority would keep working on this tier, and the lower tiers of all
-   * topics would starve until the purge ends.
+   * Whether the topic's highest tier with ready tasks holds more purged tasks than one lease call may cancel. Lease
+   * calls then skip the topic. Otherwise each call that leases by priority would spend all its steps on cancelling
+   * these tasks. The lower tiers of all topics would then starve until the purge ends.
    */
   get isBehindPurge(): boolean {
     if (this.row?.purging !== 1) return false;
@@ -427,8 +427,9 @@ export class Topic {
     // The store does not keep the token bucket of the rate limit. So this assumes that the last lease emptied the
     // bucket, which keeps the topic within its rate.
     const limits = { lastLeaseAt, lastSettledAt, tokens: 0, refilledAt: lastLeaseAt };
-    // Saves the result, so that it is computed only once. `pastTime` turns a `leasedAt` in the future into now. So
-    // computing it on each call would restart the wait for the next lease each time.
+    // Caches the result. That matters if `leasedAt` lies in the future because the clock was ahead: `pastTime` then
+    // returns the current time. Without the cache, each call would see a lease that has just happened, and the wait for
+    // the next lease would start again.
     Object.assign(this, { limits });
     return limits;
   }

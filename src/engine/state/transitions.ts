@@ -148,9 +148,9 @@ export function move(
  * Whether `move` can update a task of an ordered topic in its existing row, so that the task keeps its position. A task
  * that enters or leaves the dead letters always needs a new row.
  *
- * A task that waits in the log for its due time blocks the whole topic, even earlier tasks. So only a retry keeps its
- * row when it gets a due time. Here a retry is a task that was leased, and has used an attempt or already has a due
- * time.
+ * If the move sets a due time, only a retry keeps its row. Here a retry is a task that was leased, and has used an
+ * attempt or already has a due time. Any other task goes to the delayed tasks. If it waited for its due time in the
+ * log, it would block the whole topic, even the tasks before it.
  */
 const keepsPlace = (task: AnyTask, to: Destination): task is TaskRow =>
   !isDelayed(task) &&
@@ -159,8 +159,8 @@ const keepsPlace = (task: AnyTask, to: Destination): task is TaskRow =>
   ('dueAt' in to ? task.leasedAt !== null && (task.attempt > 0 || task.dueAt !== null) : to.tier !== DEAD_TIER);
 
 /**
- * Whether `move` would add a row to the store. It does if the task gets a new row and leaves a `moved` row in its log,
- * which stays until its retention is over.
+ * Whether `move` would raise the number of stored rows. That happens if a task of a log gets a new row, because its old
+ * row stays as `moved` until the retention is over. The old row of a delayed task is deleted instead.
  */
 export const addsRow = (topic: Topic, task: AnyTask, to: Destination): boolean =>
   !isDelayed(task) && !(topic.settings.ordered && keepsPlace(task, to));
@@ -264,9 +264,11 @@ function settlePointers(state: State, task: AnyTask, now: number): void {
 }
 
 /**
- * Whether a task keeps its message id although a purge has freed the topic's message ids (Q6). This happens to a task
- * that is enqueued during the purge of a prefix: after its topic was purged, but before the prefix's `generation`
- * rises. The task is not purged, yet its `message` row has the old `generation`.
+ * Whether a task's message id is still taken, although the `generation` of its pointer says that a purge has freed the
+ * id (Q6). This happens during the purge of a prefix:
+ * 1. The purge handles the task's topic.
+ * 2. The task is enqueued. It is not purged, but its pointer gets the old `generation`.
+ * 3. The purge raises the prefix's `generation`.
  */
 const hasSurvived = (topic: Topic, pointer: MessageRow, task: AnyTask | null): boolean =>
   pointer.settledAt === null && pointer.generation < topic.generation && task?.era === topic.era;

@@ -15,9 +15,10 @@ export interface TrimMark {
   /** The completion cursor at the end of the window. Null: the window is still open. */
   readonly to: number | null;
   /**
-   * The segments in which a task was settled during the window, in ascending order. They must not be deleted before
-   * this mark is older than the retention. Only segments above that of the completion cursor are listed. The list may
-   * also include segments in between, because `withSegment` merges ranges.
+   * The segments that must not be deleted until this mark is older than the retention, in ascending order. A segment is
+   * added when one of its tasks is settled during the window. The ranges may also cover segments in between, because
+   * `withSegment` merges ranges. The completion cursor's segment and lower ones are not added, because an older mark
+   * deletes tasks there only below its own `to`.
    */
   readonly kept: readonly SegmentRange[];
   /** The segments between the cursors that still await deletion, once the mark's retention is over. Not stored. */

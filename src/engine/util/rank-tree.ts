@@ -86,9 +86,10 @@ export class RankSearch<T extends Named> {
   }
 
   /**
-   * Adds the nodes of a subtree whose names start with the prefix, by walking down to the first or last such name. At
-   * each matching node, it adds the whole `inner` subtree without a check. The names there sort between two matching
-   * names, so they match too.
+   * Adds all nodes under `from` whose names start with `prefix`. `from` is the `outer` child of a matching node.
+   * - If a node matches, adds the node and its whole `inner` subtree, and goes on to the `outer` child. The `inner`
+   *   names sort between this node and a matching ancestor, so they match too.
+   * - Otherwise goes on to the `inner` child, because only that side can hold matches.
    * @param outer `left` walks to the first matching name, `right` to the last
    */
   #addEdge(from: Node<T> | null, prefix: string, outer: 'left' | 'right', inner: 'left' | 'right'): void {

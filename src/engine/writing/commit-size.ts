@@ -19,8 +19,8 @@ const ROW_BYTES = 300;
 /** The estimated size of a checkpoint, or of the sums of a prefix. */
 const COUNTS_BYTES = 150;
 /**
- * A local commit is full once its changed large tasks reach this share of a step's byte limit (see `rewriteBytes`). A
- * full commit is sent at once.
+ * On a local store, updates of large tasks fill a commit once the size of those tasks reaches this share of a step's
+ * byte limit (see `rewriteBytes`). The engine sends a full commit at once.
  */
 const FULL_COMMIT_OF_STEP = 1 / 2;
 /** This many new tasks in different topics fill a local commit. It is then sent at once. */
@@ -69,16 +69,18 @@ export function newContentBytes(changedRows: readonly Change[], below = Number.P
 export const roughDecisionBytes = ({ changedRows }: State): number => changedRows.length * ROW_BYTES;
 
 /**
- * Returns how many bytes the latest decision's trimmed rows (deleted after their retention) count towards the size
- * limit of a local commit. Deleting rows is quick to decide, but slow to commit. So `trimRows` rows count as a full
- * commit. A full commit is sent at once, so the step scheduler counts its duration as part of the step (Q10).
+ * Converts the rows that the latest decision has trimmed (deleted after their retention) into bytes of a commit, for a
+ * local store such as SQLite. `trimRows` rows count as a full commit, because deleting rows is quick to decide but slow
+ * to commit. The engine sends a full commit at once, so the step scheduler counts the commit's duration as part of the
+ * step (Q10).
  */
 export const trimBytes = ({ trimmedRows }: State, trimRows: number): number =>
   trimmedRows * Math.ceil(KNOBS.recordBytes / trimRows);
 
 /**
- * Returns how many bytes the latest decision's changes to large tasks count towards the size limit of a local commit.
- * Changing one column is quick to decide, but slow to commit, because the store rewrites the whole row.
+ * Converts the latest decision's updates of large tasks into bytes of a commit, for a local store such as SQLite.
+ * Changing one column is quick to decide but slow to commit, because the store rewrites the whole row. So updated tasks
+ * with a total size of `FULL_COMMIT_OF_STEP * stepLimit` count as a full commit.
  * @param stepLimit the most bytes of large rows in one step
  */
 export function rewriteBytes({ changedRows }: State, stepLimit: number): number {
@@ -91,8 +93,9 @@ export function rewriteBytes({ changedRows }: State, stepLimit: number): number 
 }
 
 /**
- * Returns how many bytes the latest decision's new tasks count towards the size limit of a local commit. Only a task
- * whose topic differs from the previous task's counts, because it dirties several more pages of the database file.
+ * Converts the latest decision's new tasks into bytes of a commit, for a local store such as SQLite. Each switch to
+ * another topic dirties several more pages of the database file. So only the first of a topic's consecutive tasks
+ * counts: tasks in the topics a, a, b, a count as three. `SCATTERED_TASKS` counted tasks fill a commit.
  */
 export function scatterBytes({ changedRows }: State): number {
   let [topics, last] = [0, ''];

@@ -14,8 +14,8 @@ import type { Commit, State } from '../state/state.ts';
 /** How long callers wait for a commit before they get `outcome-unknown`. The store may still apply the commit later. */
 const CALLER_TIMEOUT_MS = 20_000;
 /**
- * How long the engine still accepts new decisions after a commit has exceeded `CALLER_TIMEOUT_MS`. The calls that have
- * timed out need this time to release their leases.
+ * How long the engine still accepts new decisions after a commit has exceeded `CALLER_TIMEOUT_MS`. A lease call that
+ * has timed out needs one more decision, to release the tasks that it has leased but cannot deliver.
  */
 const STALLED_MS = 5_000;
 /** How long a commit may be in flight before a remote store counts as down. */
@@ -42,8 +42,9 @@ interface SentCommit {
   /** Whether the store has refused the commit. This is set at once; the store's promise rejects a little later. */
   isRefused: boolean;
   /**
-   * Whether the commit has gone unanswered for too long. A timer sets this flag. A comparison with the clock would
-   * report a stall as soon as a frozen server wakes up, before the server can read the store's answer.
+   * Whether the commit has gone unanswered for too long. A timer sets this flag, instead of a comparison with the
+   * clock. After the process was suspended, the clock would show a stall at once, although the store's answer may only
+   * be waiting to be read.
    */
   isStalled: boolean;
 }
@@ -110,7 +111,10 @@ export class GroupCommit {
     return this.isRemote && oldest !== undefined && this.#env.monotonic() - oldest.sentAt > STORE_LATE_MS;
   }
 
-  /** Whether the store is late (`isLate`) and has confirmed no commit for `STORE_LATE_MS`: down, not only slow. */
+  /**
+   * Whether the store is late (`isLate`), and has also confirmed no commit for `STORE_LATE_MS`. A store that is only
+   * slow can be late, but it still confirms commits.
+   */
   get isSilent(): boolean {
     return this.isLate && this.#env.monotonic() - this.#confirmedAt > STORE_LATE_MS;
   }
@@ -143,9 +147,10 @@ export class GroupCommit {
   }
 
   /**
-   * Lets long work detect a rollback. Such work reads memory between decisions, and may skip rows that a rollback later
-   * restores.
-   * @returns a check for the work's last decision. It throws StoreUnavailableError if a rollback has happened since
+   * Lets long work, such as a purge, detect a rollback. Such work may skip a task because memory shows it as ended. A
+   * rollback can then restore that task, and leave the work incomplete.
+   * @returns a function to call at the end of the work. It throws StoreUnavailableError if a rollback has happened
+   * since the call of `watchForRollback`
    */
   watchForRollback(): () => void {
     const before = this.#rollbacks;

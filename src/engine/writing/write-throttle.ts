@@ -39,7 +39,7 @@ interface Write {
   readonly bytes: number;
 }
 
-/** Aborts a decision that must wait. It is an empty cache miss, so the engine rolls the decision back. */
+/** Thrown to abort a decision that must wait. It extends `CacheMiss`, so that the engine rolls the decision back. */
 export class Throttled extends CacheMiss {
   readonly write: Write;
 
@@ -62,12 +62,13 @@ export class WriteThrottle {
   readonly #topics = new KeyedMutex();
   readonly #turns = new FairSemaphore(1);
   /**
-   * One lock for each size class (a power of two) of decisions. Once a backlog has ended, a waiting decision needs its
-   * class's lock to take turns. Otherwise many large decisions would be admitted together, and cause the next backlog.
+   * One lock for each size class of decisions: 1 to 2 KiB, 2 to 4 KiB, and so on. After a backlog has ended, a waiting
+   * decision takes turns only while it holds the lock of its class. So decisions of similar size pass one by one.
+   * Otherwise many large decisions would collect their bytes side by side, run together, and cause the next backlog.
    */
   readonly #sizeClasses = Array.from({ length: 33 }, () => new FairSemaphore(1));
   #waiting = 0;
-  /** The bytes left to grant before the next pause. It lets small decisions share one pause. */
+  /** The bytes that turns may still grant before the next pause of `TURN_MS`. So small decisions share one pause. */
   #creditBytes = 0;
 
   constructor(engine: Context) {

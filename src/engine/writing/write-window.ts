@@ -22,7 +22,8 @@ export interface Pacer {
   onRun(bytes: number): void;
   /**
    * Waits until the decision may run again after a cache miss.
-   * @param loadedBytes the step's reservation in the read budget. The next run may write that many bytes
+   * @param loadedBytes the bytes that the step has reserved in the read budget for its loaded rows. The next run may
+   * rewrite those rows, so the step reserves at least as many bytes in the window
    */
   beforeRerun(loadedBytes: number): Promise<void>;
 }

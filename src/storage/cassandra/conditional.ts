@@ -15,11 +15,12 @@ const RETRY = { backoffMs: 50, maxBackoffMs: 500 };
 
 /**
  * Sends a conditional write, and repeats it until its outcome is certain. That can take as long as an outage.
- * @param wasApplied reads whether the row shows this write. After a time-out, a failed condition is ambiguous: either
- *   this write changed the row, or another one did. Without `wasApplied`, the function gives up after `KNOBS.giveUpMs`,
- *   and the write may still be applied later
- * @param holds reads whether the write's condition is still true, before a retry. If not, the retry is skipped. Pass it
- *   for a large write, which on a slow link could time out on every attempt, although the first one was applied
+ * @param wasApplied reads whether the row shows this write. If a retry after a time-out fails its condition, either an
+ *   earlier attempt or another write has changed the row. `wasApplied` tells which. Without this callback, `writeIf`
+ *   gives up after `KNOBS.giveUpMs`, and the database may still apply the write later
+ * @param holds reads whether the write's condition is still true. After a time-out, `writeIf` calls it before each
+ *   retry. If it returns false, `writeIf` sends nothing, and returns the result of `wasApplied`. Pass it for a large
+ *   write: on a slow link, every attempt could time out, although the database has applied the first one
  * @returns whether the database applied the write
  * @throws StoreUnavailableError if it has given up, or if the connection was closed meanwhile
  * @throws OutcomeUnknownError if the connection was closed after an attempt that got no answer

@@ -66,8 +66,9 @@ export class DatabaseClock {
   }
 
   /**
-   * The database's time, in milliseconds since 1970. It never goes back. If a measurement shows that this clock is
-   * ahead, it runs at half speed until it is right again. If it stood still instead, no task would fall due meanwhile.
+   * The database's time, in milliseconds since 1970. The result never goes back. If a measurement shows that this clock
+   * is ahead, this clock runs at half speed until the database's clock has caught up. This clock does not simply stop,
+   * because then no task would fall due meanwhile.
    */
   now(): number {
     const at = this.#runtime.monotonic();
@@ -128,9 +129,9 @@ export class DatabaseClock {
   async measure(): Promise<void> {
     const readings = await this.#read();
     if (readings.length === 0) throw new StoreUnavailableError('no node of the database is up');
-    // A node's true offset lies between `theirs - answeredAt` and `theirs - sentAt`. Clamps `known` to that range for
-    // each node. The first measurement takes the lower bound, because `now` can correct a low offset by jumping
-    // forward, but can never jump back.
+    // A node's true offset lies between `theirs - answeredAt` and `theirs - sentAt`. For each node, this code picks the
+    // value in that range that is nearest to the current offset. The first measurement has no current offset, and picks
+    // the lower bound. Too low an offset is the smaller harm: `now` can jump forward, but never back.
     const known = this.#offset ?? Number.NEGATIVE_INFINITY;
     const offsets = readings
       .map(({ theirs, sentAt, answeredAt }) => Math.max(theirs - answeredAt, Math.min(known, theirs - sentAt)))

@@ -86,8 +86,8 @@ export class IndexTables {
     this.#breaker = breaker;
     this.#reads = reads;
     this.#shards = shards;
-    // Limits concurrent batches, so that commits do not queue behind them (Q10). Publishers choose the due times, so
-    // each timer can lie in a partition of its own.
+    // Limits concurrent batches, so that commits do not queue behind them (Q10). One call can cause many batches: its
+    // publisher chooses the due times, and so can put each timer into another partition.
     const slots = new FairSemaphore(SLOTS_PER_ROW_BATCH * KNOBS.concurrentBatches);
     this.#writers = Array.from({ length: shards }, (_, shard) => {
       const send = (batch: readonly Mutation[]) => slots.run(`${shard}`, () => database.write(batch));
@@ -103,9 +103,9 @@ export class IndexTables {
       this.#breaker.readRange({ ...query, columns: ['topic', 'listedAt'] }),
     );
     const { entries, next } = activePage(rows as unknown as readonly ActiveEntry[], limit);
-    // Drops the deletion markers, except one that ends a full page: `cut` reports that marker's topic as active. The
-    // topic may have a live row in another tier, just beyond the page's limit. The next page starts after the topic, so
-    // no page would report it otherwise.
+    // Drops the deletion markers. Exception: if a full page ends with a marker, `cut` reports the marker's topic as
+    // active, to be safe. The page's limit may have cut off a row of the same topic in another tier, and that tier may
+    // be active. The next page starts after this topic, so no page would return that row.
     const cut = next !== null && entries.at(-1)!.listedAt === MARKER ? [{ ...entries.at(-1)!, listedAt: 0 }] : [];
     return { entries: [...entries.filter(({ listedAt }) => listedAt !== MARKER), ...cut], next };
   }
@@ -155,8 +155,9 @@ function mutationOf(kind: IndexWrite['kind'], cells: Cells, time: number): Mutat
   const { shard, topic, timerAt, period } = cells as Required<Record<'shard' | 'timerAt' | 'period', number>> & Cells;
   switch (kind) {
     case 'listed':
-      // `ttlS: 0` (no expiry) makes `cql/statements.ts` use UPDATE instead of INSERT. An inserted row exists even when
-      // all its cells are gone. It would remain as an empty row after a deletion marker had overwritten it and expired.
+      // `ttlS: 0` (no expiry) makes `cql/statements.ts` use UPDATE instead of INSERT. A row from an INSERT exists even
+      // without cells, but a row from an UPDATE does not. That matters when a deletion marker overwrites `listedAt` and
+      // later expires: an inserted row would stay behind, empty.
       return { kind: 'put', table: ACTIVE, cells, time, ttlS: 0 };
     case 'unlisted':
       // About one in `KNOBS.deletionsPerMarker` deletions writes a marker instead of a tombstone. A hash selects which.

@@ -134,9 +134,9 @@ export class LargeContent {
     const checkFailures = (outcomes: readonly PromiseSettledResult<unknown>[]): void => {
       const failure = outcomes.find((outcome) => outcome.status === 'rejected');
       const failed = ahead.filter((_, index) => outcomes[index]!.status === 'rejected');
-      // A value whose chunk write has failed goes into the journal record instead. The call fails only if the value
-      // does not fit there. An oversized record would have to wait for chunk writes, and delay the commits of all
-      // topics.
+      // A value whose chunk write has failed can go into the journal record instead. So the call fails only if those
+      // values do not fit into the record. It must fail then, because an oversized record waits for its chunk writes,
+      // and that wait delays the commits of all topics.
       if (failure !== undefined && !fitIntoRecord([...inCommit, ...failed])) throw failure.reason;
     };
     return {

@@ -3,9 +3,10 @@
  * run of consecutive placeholders with one range tombstone. It serves the tables that are read as lists, such as
  * `schedule`. Without the merger, every listing would scan all placeholders. With it, only the first listing does.
  *
- * The listing may miss a new row inside the run, and the range tombstone must not delete that row. So the tombstone is
- * dated back to a time up to which the tables had all changes when the listing began. Only the owner of shard 0 knows
- * that time, so only that server merges.
+ * The run may contain a new row that the listing has missed, and the range tombstone must not delete that row. So
+ * before the listing, the merger notes the timestamp up to which the tables have all changes. The tombstone gets that
+ * timestamp. A missed row is newer, and so survives. Only the owner of shard 0 knows that timestamp, so only that
+ * server merges.
  *
  * The first and the last placeholder of a run stay. So each tombstone still lies next to a live row, and the limit of a
  * read still bounds its tombstones.

@@ -32,8 +32,8 @@ interface Kept {
   readonly sizes: Map<Entry, number>;
   bytes: number;
   /**
-   * The lowest `missedBy` of the kept rows and trims. All of them stay while the scope has a read with this number or
-   * lower.
+   * The lowest `missedBy` (see `Entry`) of the kept rows and trims. While a read with this sequence number or a lower
+   * one runs in the scope, that read may need all of them. So `delete` frees none until that read ends.
    */
   missedBy: number;
 }
@@ -109,8 +109,9 @@ export class ReadPins {
 
   /**
    * If the pinned rows of all scopes exceed `maxBytes`, breaks the pins of the costliest scope. A scope's cost is its
-   * bytes times the age of its oldest read. By bytes alone, a short read of one large row would always lose, even when
-   * many slow reads of small rows fill the memory.
+   * bytes times the age of its oldest read. The age is the number of reads that have begun since. If only bytes
+   * counted, this method would always break a short read of one large row, even when many slow reads of small rows
+   * fill the memory.
    * @returns the partitions that may have rows to evict now. Null: no pin was broken
    */
   breakAbove(maxBytes: number): ReadonlySet<Partition> | null {

@@ -2,14 +2,15 @@
  * The read scheduler limits the concurrent reads of a server, and shares them among tenants (Q10). One call can need a
  * thousand reads. In a single FIFO queue, a few hundred such calls would delay all other reads for minutes.
  *
- * It also limits the total rows that running reads request. The server parses responses in order of arrival, so large
- * reads would delay the response to a commit.
+ * The scheduler also limits the total rows that running reads request. The server parses responses in order of arrival,
+ * so large reads would delay the response to a commit.
  *
- * While a tenant is active, it also *paces* reads, so that only a few are in flight. A commit makes several trips
- * through the queues of the node and the driver, and waits behind those reads each time.
+ * If a tenant has called lately, the scheduler also *paces* reads: it allows only a few in flight. A commit passes
+ * several times through the queues of the driver and the node, and each time waits behind the reads in flight.
  *
- * A tenant can make its own queue seconds long. A read that has reserved something that all tenants share, such as
- * memory for rows, must not wait that long. It goes into a separate queue (`expedited`).
+ * A tenant's reads can wait for seconds in that tenant's queue. Some reads already hold a resource that all tenants
+ * share: room in the transfer window, or a part of the limit on rows. Their wait would block other tenants, so they go
+ * into a separate queue (`expedited`).
  */
 import { FairSemaphore } from '../../core/fair-semaphore.ts';
 import { InFlightLimit } from '../../core/in-flight-limit.ts';
@@ -25,9 +26,10 @@ import { holdsTransferWindow } from '../transfer-window.ts';
 const MAX_WAIT_MS = 10_000;
 
 /**
- * A running read stops counting against a limit after this time.
- * - `rows` applies to `KNOBS.concurrentRows`, so that a hanging read blocks other reads for a second at most.
- * - `pace` applies to `KNOBS.pacedReads`, so that each slot admits 100 reads a second even if the database is far away.
+ * How long a running read counts against each limit, at most. After that time, other reads may use its share.
+ * - `rows`, for the limit `KNOBS.concurrentRows`: a hanging read blocks other reads for a second at most.
+ * - `pace`, for the limit `KNOBS.pacedReads`: each of its slots is free again after 10 ms. So a slot admits at least
+ *   100 reads a second, even if the database is far away.
  */
 const COUNTS_MS = { rows: 1_000, pace: 10 };
 
@@ -66,7 +68,8 @@ export class ReadScheduler {
 }
 
 /**
- * Names a tenant's queue for reads that hold a shared resource. With the leading slash, the `FairLine` treats the name
- * as another prefix. So these reads do not wait behind the tenant's ordinary reads.
+ * Returns the name of a tenant's second queue, for reads that hold a shared resource. The limits queue reads by prefix
+ * (`core/fair-line.ts`), and `/shop/a` has another prefix than `shop/a`. So these reads do not wait behind the tenant's
+ * ordinary reads.
  */
 const expedited = (name: string): string => `/${name}`;

@@ -6,12 +6,13 @@
  * build on them. The row buffer then rolls back to its durable state.
  *
  * Besides its commits, a record holds data that is not in the tables yet:
- * - large content whose own write has failed;
- * - the rows of the old record that it overwrites, because the journal reuses its 64 records in turn.
+ * - large content whose chunk write has failed;
+ * - the unwritten rows of the old record that it overwrites, because the journal reuses its 64 records in turn.
  *
- * If the record gets too large, the batcher waits up to `TABLES_MS` for that data to reach the tables. If the tables
- * keep refusing the old rows, no commit can succeed. The server then abandons its journal, which starts a failover. All
- * shards recover, except those of the refused rows.
+ * If the record gets too large, the batcher waits up to `TABLES_MS` for that data to reach the tables. If the old rows
+ * alone exceed `KNOBS.carriedBytes`, and the tables keep refusing them, no commit can succeed. The server then closes
+ * its own journal (`Journal.abandon`), which starts a failover. A new owner can serve a shard once the tables accept
+ * the shard's rows, so only the shards of the refused rows stay unavailable.
  */
 import { backoffMs } from '../../core/backoff.ts';
 import { KNOBS } from '../../core/knobs.ts';

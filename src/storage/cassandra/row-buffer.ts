@@ -81,8 +81,9 @@ export class RowBuffer {
         const result = await read(pin);
         if (!pin.isBroken) return result;
       } catch (error) {
-        // If the pin broke, reads again after any error except `StoreUnavailableError`. Without the pinned rows, the
-        // read may have mistaken a concurrent change for damage.
+        // If the pin broke, ignores the error and repeats the read. The buffer may have evicted rows that the read
+        // needed, so the read may have mistaken a concurrent change for damage. A `StoreUnavailableError` has another
+        // cause, so it always goes to the caller.
         if (!pin.isBroken || error instanceof StoreUnavailableError) throw error;
       } finally {
         if (!pin.isBroken) for (const partition of this.#pins.delete([pin])) this.#evict(partition);
@@ -209,8 +210,8 @@ export class RowBuffer {
     for (const partition of moved) {
       if (this.#writing.has(partition)) this.#writing.set(partition, record);
       if (!this.#dirty.has(partition)) continue;
-      // Makes the partition due at once. `set` keeps its position in `#dirty`, which lists the oldest changes first. At
-      // the end of `#dirty`, the partition would look newly changed, which would hide the write lag.
+      // Makes the partition due at once. The partition must keep its position in `#dirty`, as it does with `set`. `due`
+      // stops at the first partition that is not due yet, so it might not reach one at the end of `#dirty`.
       this.#dirty.set(partition, record);
       partition.dirtyAt = Number.NEGATIVE_INFINITY;
     }

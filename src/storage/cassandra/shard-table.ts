@@ -68,8 +68,8 @@ const PART = 'all';
 /** The key of a marker row, which records the table's last change. It sorts before the shards. */
 const MARKER = { part: PART, shard: -1 };
 /**
- * How long a dead server's journal stays. A server that was only paused reads it to learn the outcome of its last
- * commit.
+ * How long `cleanUp` keeps the journal of a server that is presumed dead. That server may only be paused. When it
+ * resumes, it reads its journal to learn whether its last commit was applied.
  */
 const KEEP_JOURNAL_MS = 86_400_000;
 /**
@@ -175,8 +175,9 @@ export class ShardTable {
     }
     await prepare?.();
     for (const { since } of shards) this.#journal.advancePast(since ?? 0);
-    // The empty commit raises the journal's revision above the timestamps of all former owners. A later owner of these
-    // shards starts its timestamps above that revision, so its writes also win over theirs.
+    // Stores the advanced timestamp as the revision of this server's journal, with an empty commit. If this server
+    // dies, the next owner starts its timestamps above that revision. So the next owner's writes win over those of all
+    // former owners too.
     await this.#commit();
     const since = await this.#setOwner(this.#journal.name, shards);
     if (since === null) return [];
@@ -204,9 +205,10 @@ export class ShardTable {
   }
 
   /**
-   * Replays a former owner's journal into the tables, for the given shards. It skips writes older than the shard's
-   * `since`, the time at which that owner last got the shard. Another server may have owned the shard after those
-   * writes, and deleted rows that they would restore.
+   * Replays a former owner's journal into the tables, for the given shards. The replay skips writes older than the
+   * shard's `since`, the time at which that owner last got the shard. Example: A writes a row, and gives the shard to
+   * B. B deletes the row, and gives the shard back. Once Cassandra has purged the tombstone, a replay of A's old write
+   * would restore the row.
    * @returns the shards whose writes all succeeded within `waitMs`
    * @throws the error of a read or a write, if no shard is replayed
    */
@@ -242,7 +244,8 @@ export class ShardTable {
     const sinceOf = new Map(shards.map(({ shard, since }) => [shard, since]));
     const append = (index: number, writes: readonly Write[]): void => {
       const bytes = writes.reduce((sum, write) => sum + bytesOfWrite(write), 0);
-      // A negative release reserves `bytes` at once, even above the limit, because `writes` is already in memory.
+      // Reserves `bytes` by releasing a negative amount. Unlike `reserve`, that never waits, and may exceed the limit.
+      // Waiting would save nothing, because `writes` is already in memory.
       memory.release(-bytes);
       replays[index] = replays[index]!.then(() => this.#writer.writeAll(writes));
       void replays[index].catch(() => failed.add(index)).then(() => memory.release(bytes));
@@ -302,10 +305,10 @@ export class ShardTable {
   }
 
   /**
-   * Deletes the rows and journals of former servers that own no shard.
-   * @param presumedDead the servers whose journals this call may close. The age of a journal's last commit is not
-   *   enough to decide that. After the database's clock is set back, this server's clock is ahead, so even new commits
-   *   look old
+   * Deletes the journals of former servers that own no shard, and their rows in the table `server`.
+   * @param presumedDead this call closes an open journal only if its server is in this list. An old last commit alone
+   *   does not prove that a server is dead. If the database's clock is set back, this server's clock stays ahead for a
+   *   while, and even new commits look old
    */
   async cleanUp(presumedDead: readonly string[] = []): Promise<void> {
     const { servers } = await serversOf(this.#keyspace, this.#hadUnreadableJournal);
@@ -388,9 +391,10 @@ export class ShardTable {
       const { owner = null, since = null } = stored.get(shard) ?? {};
       return { shard, owner, since } as Shard;
     });
-    // Caches the rows only if they include the table's whole last change: `marker.changed` rows must have the marker's
-    // `since`. A replica can have the new marker but old shard rows, because polls read only the marker, and
-    // Cassandra's read repair copies only the rows that were read.
+    // Caches the rows only if they show all of the table's last change. That change gave `marker.changed` shards the
+    // value `marker.since`, so this code counts the shards with that value. The check is needed because a replica can
+    // have the new marker but old shard rows. Polls read only the marker, and Cassandra's read repair copies only the
+    // rows that were read.
     const marker = stored.get(MARKER.shard);
     const isCurrent =
       marker !== undefined && shards.filter(({ since }) => since === marker.since).length === marker.changed;

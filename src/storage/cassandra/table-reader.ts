@@ -121,7 +121,7 @@ export class TableReader {
    * @param place the key of any row in the partition
    * @param operator `>=` includes the row at `key`, and `>` begins after it
    * @param key null: from the beginning
-   * @param columns `HEAD_COLUMNS` of the table. Default: all
+   * @param columns pass the table's `HEAD_COLUMNS` to read only the short columns. Default: all columns
    * @returns up to about `limit` rows, perhaps none. `last` is the last key that the page covers, or null at the end
    */
   async range(

@@ -27,7 +27,7 @@ import { GRACE_S, wideTableOf } from './wide-tables.ts';
 
 /** The limits of a batch that spans partitions. Cassandra logs a warning above them. */
 const SHARED = { bytes: 5 * 1024, partitions: 10 };
-/** Each partition counts as at least this size. So a batch is full before it spans too many partitions. */
+/** A partition counts as at least this size in a shared batch, so `SHARED.bytes` also enforces `SHARED.partitions`. */
 const MIN_SHARE_BYTES = SHARED.bytes / SHARED.partitions;
 /** The seconds added to each TTL, because the nodes' clocks may differ. */
 const EXPIRY_SLACK_S = 60;
@@ -61,7 +61,7 @@ export class TableWriter {
   readonly #retrySlots = new FairSemaphore(KNOBS.concurrentBatches);
   /**
    * Writes rows in a request shared with other partitions. Returns false if that request failed. The caller must then
-   * retry its rows alone.
+   * retry its rows alone. If the failed request held only the caller's rows, the function throws the error instead.
    */
   readonly #writeShared: (writes: readonly RowWrite[], bytes: number) => Promise<boolean>;
 
@@ -188,7 +188,7 @@ export class TableWriter {
     await pMap(partitions.values(), (some) => this.#writeWhileProgressing(new Set(some), progress), { concurrency });
   }
 
-  /** Writes one partition, with retries. @param progress `at` is when any partition of the shard last made progress */
+  /** Writes one partition, with retries. `progress.at` is when any partition of this `writeAll` last wrote rows. */
   async #writeWhileProgressing(unwritten: Set<Write>, progress: { at: number }): Promise<void> {
     for (let [fruitless, isRetry] = [0, false]; unwritten.size > 0; isRetry = true) {
       const { size } = unwritten;

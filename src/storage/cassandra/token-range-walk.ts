@@ -72,7 +72,8 @@ export class TokenRangeWalk implements CheckpointWalk {
       const isStillOwner = this.#store.shardTable.watchOwnership([shard]);
       const [stored] = await this.#store.read('checkpoint', [log]);
       const row = (this.#buffer.find('checkpoint', log) ?? stored) as CheckpointRow | null;
-      // If the shard has left and returned during the read, another owner may have changed the row.
+      // Fails unless this server owned the shard during the whole read. Another owner may have changed the checkpoint
+      // meanwhile, and the commit below would then write index entries for an outdated `row`.
       if (!isStillOwner()) throw new StoreUnavailableError(`the topic ${log.topic} has had another owner`);
       if (row === null || pin.isBroken) return;
       const committed = this.#store.commit([{ table: 'checkpoint', before: row, after: { ...row } }], []);

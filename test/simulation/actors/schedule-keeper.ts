@@ -74,7 +74,8 @@ export class ScheduleKeeper extends Client<World> {
   }
 
   /**
-   * Keeps the first `kept` idle schedules, and deletes the rest. On Cassandra, each deletion leaves a placeholder row.
+   * Keeps the first `kept` schedules of `#idle`, and deletes the rest. On Cassandra, each deletion leaves a placeholder
+   * row (see `table-writer.ts`), which a read of the schedules must skip.
    */
   async #deleteIdle(kept: number): Promise<void> {
     for (const name of this.#idle.splice(kept)) await this.world.servers.direct((queue) => queue.deleteSchedule(name));

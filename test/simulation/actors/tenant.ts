@@ -161,8 +161,8 @@ export class Tenant extends Client<World> {
     });
     await this.#expect('findTasks', idsOf(dead), async (queue) => {
       const { tasks, isComplete } = await queue.findTasks(request);
-      // An incomplete answer may omit tasks. Adding `dead` to it fills the gaps, so only an unexpected task fails the
-      // check.
+      // An incomplete answer may omit tasks, but must contain no unexpected task. So compares the union of the answer
+      // and the expected tasks (`dead`) with the expected tasks.
       return isComplete ? idsOf(tasks) : [...new Set(idsOf([...tasks, ...dead]))];
     });
     await this.#expect(

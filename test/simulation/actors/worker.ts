@@ -34,8 +34,10 @@ export class Worker extends Client {
             : [`${random.pick(topics).name[0]}*`];
     const max = random.pick([1, 1, 1, 3, 10]) * batchFactor;
     const waitMs = random.pick([0, 50, 500, 3000]);
-    // `ahead` is the number of tasks to prefetch. With `ahead === max`, a call only prefetches, and may skip ready
-    // tasks. The server refuses such a call if it waits, and the checks of a calm run would report the skipped tasks.
+    // `ahead` of the `max` tasks are prefetched. A call with `ahead === max` only prefetches, and may skip ready tasks.
+    // So keeps `ahead` below `max` in two cases:
+    // - The call waits. The server refuses a long poll that only prefetches.
+    // - The profile is `calm`. The history checker would then report the skipped tasks.
     const maxAhead = waitMs > 0 || profile === 'calm' ? max - 1 : max;
     return {
       ...(names === undefined ? {} : { topics: names }),

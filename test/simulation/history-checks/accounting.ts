@@ -142,7 +142,8 @@ export function drainedIsDrained(facts: Facts): readonly string[] {
     const { topic } = call.args;
     if (!call.answer.value) {
       const isEmpty = listedAfter(facts, call)?.every((state) => !UNSETTLED.has(state));
-      // The final drain is over if no lease call follows this call. `quietFrom` marks only the start of the drain.
+      // Checks a `false` only after the final drain, that is, if no lease call begins after this call. `quietFrom`
+      // alone is not enough, because it marks the start of the drain.
       const isFinal = facts.calls('lease').every(({ began }) => began.at < call.began.at);
       if (call.began.at < facts.history.quietFrom || !isFinal || !isEmpty) return [];
       return [`drained: ${name(call)} returned false for ${topic}, though all its tasks were settled`];
@@ -158,8 +159,9 @@ export function drainedIsDrained(facts: Facts): readonly string[] {
 function wasUnsettled(facts: Facts, { topic, attempts, deliveries }: TaskFacts, call: Call<'drained'>): boolean {
   const proofs = [...attempts, ...deliveries];
   if (!proofs.some((proof) => proof.call.ended!.at < call.began.at)) return false;
-  // Finds the redrives that may have taken effect after `call` began. Even a failed redrive may take effect later. A
-  // redrive revives a dead letter, so a later lease does not prove that the task was unsettled during `call`.
+  // A lease after `call` proves that the task was unsettled during `call`, unless a redrive has revived the task in
+  // between. So collects the redrives that may have taken effect after `call` began. That includes each failed redrive,
+  // which may still take effect later.
   const redrives = facts
     .calls('redrive')
     .filter(({ args, answer, ended }) => args.topic === topic && (answer?.kind !== 'ok' || ended!.at > call.began.at));

@@ -128,8 +128,9 @@ function firstCauseAt(facts: Facts, task: TaskFacts): number {
     for (const call of facts.calls('lease'))
       if (call.answer?.kind !== 'ok' || mayBeIncomplete(call)) times.push(call.began.at);
   }
-  // If the task became a dead letter because its last lease expired, adds the time of that expiry. The loop above can
-  // miss that lease: if its answer was lost between two servers, the worker's call may still have succeeded.
+  // If the task became a dead letter because its last lease expired, adds the time of that expiry. The loop above adds
+  // only lease calls that failed or were slow. But a worker's call can succeed quickly although the owner's answer,
+  // with this lease, was lost on its way to the forwarding server.
   const lastAttempt = task.seen.find(({ info }) => info?.state === 'dead')?.info?.attempts.at(-1);
   if (!facts.history.calm && facts.history.servers > 1 && lastAttempt?.outcome === 'lapsed')
     times.push(lastAttempt.endedAt! - facts.history.epoch - facts.history.clockErrorMs);

@@ -272,8 +272,10 @@ export const mayBeRepeated = ({ history }: Facts, call: Call<'enqueue'> | Call<'
   );
 
 /**
- * Whether a settlement may have ended `lease` before the delivery `next`, even if the worker got a refusal. A server
- * may forward a settlement twice: the first try succeeds, the task is leased again, and the second try is refused.
+ * Whether a settlement may have ended `lease` before the delivery `next`, even if the worker got a refusal. Example:
+ * 1. A server forwards the settlement. The owner applies it, but the owner's answer is lost.
+ * 2. A worker leases the task again.
+ * 3. The server forwards the settlement again. The owner refuses it, and the first worker gets that refusal.
  */
 export const mayHaveEnded = (
   facts: Facts,

@@ -50,7 +50,8 @@ export function noStarvation(facts: Facts): readonly string[] {
   if (!facts.history.calm) return [];
   // In one round over all topics, each topic gets as many turns as its weight.
   const turns = [...facts.history.settings.values()].reduce((sum, { weight }) => sum + weight, 0);
-  // Evicted topics get only every second turn, which doubles a round. The 4 allows for concurrent calls.
+  // Evicted topics get only every second turn, which doubles a round. Adds 4 turns per server as a margin for
+  // concurrent lease calls.
   const maxSkips = facts.history.servers * (turns * (facts.history.evicts ? 2 : 1) + 4);
   const leases = facts
     .calls('lease')

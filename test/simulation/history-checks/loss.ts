@@ -72,8 +72,8 @@ function mayHave(facts: Facts, attempt: EnqueueAttempt, id: string): boolean {
     case 'doubtful':
       return true;
     case 'known':
-      // The call outlasted the task's delay. So the task may have been stored and run during the call, under an id
-      // other than the one in the answer.
+      // Accepts any id if the call lasted at least the task's `delayMs`. In that time, the server may have stored the
+      // task, and a worker may have run it. The answer may then name another task with the same message id.
       if (
         attempt.call.ended!.clock >=
         attempt.call.began.clock + (attempt.sent.input.delayMs ?? Number.POSITIVE_INFINITY)
@@ -93,8 +93,8 @@ function mayHave(facts: Facts, attempt: EnqueueAttempt, id: string): boolean {
 /** Each task that was delivered, or whose enqueue was confirmed, ends in a settled state that the history explains. */
 export function nothingLost(facts: Facts): readonly string[] {
   const violations: string[] = [];
-  // Finds the highest clock reading up to each call. A server may have deleted a task on time before a restart set its
-  // clock back. By the call's own, lower reading, that deletion would seem too early.
+  // Finds the highest clock reading up to each call, to judge whether a missing task was deleted too early. The call's
+  // own reading can be too low: a server may delete a task on time, and then restart with its clock set back.
   let highest = 0;
   const highestClocks = new Map<number, number>();
   for (const { n, began } of facts.history.calls) {

@@ -59,7 +59,10 @@ async function askAll(queue: EngineQueue, topics: readonly string[]): Promise<Re
   return answers;
 }
 
-/** Turns an error into a comparable answer. A lookup can fail because a newer task has reused a message id. */
+/**
+ * Returns the code of a `QueueError`, so that the two servers' errors can be compared. Rethrows any other error. Even a
+ * correct server can fail to look up a listed task, because a newer task may have reused its message id.
+ */
 function codeOf(error: unknown): string {
   if (error instanceof QueueError) return error.code;
   throw error;

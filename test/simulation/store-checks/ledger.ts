@@ -27,8 +27,9 @@ import { isLive } from './rows.ts';
  */
 const RETENTION_MS = 300_000;
 /**
- * A gap longer than this between two writes of a journal counts as a stall. The value is the nemesis's shortest
- * suspension. It is below `RETENTION_MS`, because several short suspensions in a row can add up to a whole retention.
+ * A gap longer than this between two writes of a journal counts as a stall. The value is the shortest time for which
+ * the nemesis freezes all servers (the fault `suspend`). `RETENTION_MS` would be too high a threshold, because several
+ * shorter freezes in a row can add up to a whole retention.
  */
 const STALL_MS = 100_000;
 const ALL = Number.POSITIVE_INFINITY;
@@ -155,8 +156,8 @@ export class Ledger {
     if (time <= (this.#times.get(name) ?? 0)) this.#checker.report(`Q1: a write of ${name} is not newer than the last`);
     this.#times.set(name, time);
     if (kind === 'gone') return before === null ? [] : [{ table, before, after: null } as Change];
-    // Merges the write into the old row. In a table whose rows expire, starts from an empty row instead: Cassandra may
-    // have dropped the old row, so the write itself must carry all non-null columns.
+    // Merges the written cells into the old row. If the table's rows can expire, ignores the old row, because Cassandra
+    // may have dropped it already. A write to such a table must therefore carry all non-null columns.
     const after = { ...pick(table, expires(table) ? {} : ((before ?? {}) as Cells)), ...cells };
     if ((table === 'task' || table === 'checkpoint') && (after.version as number) <= (before?.version ?? 0)) {
       this.#checker.report(`Q2: a server changed ${name} from an outdated copy`);

@@ -94,7 +94,8 @@ export class OrderChecker {
 
   /**
    * Checks one changed task against the other tasks of its topic.
-   * @param fresh the rows that this commit created. The server may have granted the lease before they existed
+   * @param fresh the names of the rows that this commit created. Such a row does not block a new lease of `after`,
+   *   because the server may have granted that lease before it created the row
    */
   #check(before: TaskRow | null, after: TaskRow, fresh: ReadonlySet<string>): void {
     const positions = this.#topics.get(after.topic);

@@ -80,14 +80,16 @@ export class UnseenAttempts {
       Math.min(durableAt, row.leasedAt! - epoch) - AFTERMATH_MS,
       Math.max(durableAt, row.leaseUntil! - epoch) + AFTERMATH_MS,
     ];
-    // A graceful stop explains the lease only after a lost answer. The owner and the forwarding server must then
-    // cooperate to release the tasks, which fails if either of them stops.
+    // Counts a graceful stop as an explanation only if the owner's answer to a lease call was lost on its way to the
+    // forwarding server. Releasing the tasks of that answer needs both servers, so it fails if either server stops.
     const endings: FaultTarget[] = owner.faultPeriods.during(from, to, ['lost answer'])
       ? ['process', 'stop']
       : ['process'];
     if (owner.faultPeriods.during(from, to, [...endings, 'database', 'link'])) return true;
-    // Otherwise, looks for a call of this worker that lost its answer, or whose server had a fault. The server goes on
-    // with a lost call until `waitMs` is over, or longer if it was paused, and may lease tasks in that time.
+    // The owner had no such fault. So looks for a lease call of this worker that explains the lease:
+    // - The worker lost the answer. The called server may still lease tasks until `waitMs` is over, or later if that
+    //   server was paused.
+    // - The called server had one of the faults in `endings`.
     return calls.some(({ args, began, answer, server }) => {
       if (args.worker !== row.worker || began.at > to) return false;
       const faultPeriods = this.#servers.get(server)?.faultPeriods;

@@ -127,7 +127,8 @@ export class MemoryDatabase {
     };
     if (!mutations.every(holds)) return false;
     partition.ballot = Math.max(Math.floor(this.#now() * 1_000), partition.ballot + 1);
-    // A conditional put is a CQL UPDATE, which writes no `ROW_MARKER`. `ttlS: 0` makes `#apply` omit the marker.
+    // Writes no `ROW_MARKER`, because a conditional put is a CQL UPDATE, which writes none in Cassandra either.
+    // `#apply` adds the marker only if `ttlS` is undefined, so this passes `ttlS: 0` (no expiry) as the default.
     for (const mutation of mutations) this.#apply(partition, { ttlS: 0, ...mutation } as Mutation, partition.ballot);
     return true;
   }
@@ -231,7 +232,7 @@ export class MemoryDatabase {
     }
   }
 
-  /** Enforces the batch limits. @param partitions the number of distinct partition keys, regardless of table */
+  /** Enforces the size limits of a batch. `partitions` counts its partition keys; a key in two tables counts once. */
   #checkSize(mutations: readonly ConditionalMutation[], partitions: number): void {
     let bytes = 0;
     for (const mutation of mutations) {

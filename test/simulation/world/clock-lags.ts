@@ -4,9 +4,11 @@ import type { ClockLag } from '../history.ts';
 const PERIOD_MS = 100;
 
 /**
- * Records when clocks lagged. The lag of a reading is how far it is behind the highest earlier reading of any clock.
- * Without a lag, no event can seem too early. So the checkers (`clockErrorIn`) tolerate only as much error as was
- * recorded during the calls that they compare.
+ * Records the periods in which a clock lagged. A clock lags if it reads less than any clock has read before. For
+ * example, if one server reads 1,000 and another then reads 990, the lag is 10 ms.
+ *
+ * Only a lag can make a later event get an earlier timestamp. So when a checker compares two calls, it tolerates only
+ * the largest lag from the start of the first call to the end of the second (`clockErrorIn`).
  */
 export class ClockLags {
   readonly periods: { -readonly [K in keyof ClockLag]: ClockLag[K] }[] = [];

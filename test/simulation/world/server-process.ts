@@ -45,8 +45,10 @@ export class ServerProcess {
   /** The total time for which the machine was suspended. Its monotonic clock and its timers stand still meanwhile. */
   #suspendedMs = 0;
   /**
-   * The start of the catch-up period, in which the clock may jump (`CATCH_UP_MS`). The period starts when the process
-   * resumes after a suspension, and starts over if a pause interrupts it. Infinity: it starts at the next `resume`.
+   * When the current catch-up period began. For `CATCH_UP_MS` from then, the server's clock may jump forward.
+   * - The period begins when the process resumes after a suspension of its machine.
+   * - If the process is paused during the period, the period begins again when the process resumes.
+   * - Infinity: the process is still paused, and the period will begin when it resumes.
    */
   #wokeAt = Number.NEGATIVE_INFINITY;
   #alive = true;

@@ -297,8 +297,9 @@ export class Servers {
       const lose = (): void => end({ kind: 'lost' });
       const unsubscribe = process.onCut(() => {
         if (kind !== 'lease' || !process.hasStopped) return lose();
-        // Records a lease call that a graceful stop left unanswered as `refused`, not as `lost`. The checkers would let
-        // a lost call use up attempts of tasks, but a graceful stop must deliver every task that it has leased.
+        // Records a lease call that a graceful stop left unanswered as `refused`, not as `lost`. For the checkers, a
+        // `lost` call excuses a lease that expires without reaching its worker. A graceful stop must not have that
+        // excuse: the server must deliver or release each task that it has leased.
         this.#loop.after(LAST_ANSWERS_MS, () => end({ kind: 'refused', code: 'shutting-down' }));
       });
       if (disconnectAfterMs < Number.POSITIVE_INFINITY) {

@@ -20,8 +20,9 @@ const prototype: DriverConnection = Connection.prototype;
 const { bindSocketListeners } = prototype;
 
 /**
- * Makes an error in those streams close its connection. The driver then fails the connection's requests, and
- * reconnects. It patches the driver's class, so it applies to all clients in the process. Repeated calls are harmless.
+ * Patches the driver so that an error in a decoding stream closes the stream's connection. The driver then fails the
+ * connection's requests, and reconnects. The patch changes the driver's class, so it applies to all clients in the
+ * process. Repeated calls are harmless.
  */
 export function closeOnFrameErrors(): void {
   prototype.bindSocketListeners = function (this: DriverConnection): void {

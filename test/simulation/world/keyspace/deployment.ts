@@ -206,8 +206,8 @@ export class KeyspaceDeployment implements Deployment {
       this.#aheadMs.set(process, aheadMs);
       errors.least = Math.min(errors.least, aheadMs);
       errors.most = Math.max(errors.most, aheadMs);
-      // Records the true time as well as the server's time, because the checkers compare the two: `Moment.clock` in the
-      // history is the true time.
+      // Gives `clockLags` both the true time (`clockOf`) and the server's time. The checkers compare the servers'
+      // timestamps with `Moment.clock`, which is the true time. So a lag between those two must be recorded too.
       for (const one of [this.clockOf(), time]) this.clockLags.read(this.#context.loop.now, one);
       return time;
     };
@@ -285,9 +285,11 @@ export class KeyspaceDeployment implements Deployment {
   }
 
   /**
-   * Audits the store. If the audit finds a late timer while the clocks are set back, waits for them to catch up, and
-   * audits again. Such a finding can be false: a server sets the timer of a due task to the current time, and that time
-   * lies in the future once the clocks are set back.
+   * Audits the store. After a `late-timer` finding, waits until the store's clock has caught up with the highest clock
+   * reading so far, and audits again. If the clocks were set back, the first finding can be false:
+   * 1. A server sets the timer of a due task to the current time.
+   * 2. The clocks are set back.
+   * 3. The timer now lies in the future, so the audit reports it as late.
    */
   async #audit(store: AuditableStore): Promise<AuditReport> {
     const report = await auditStore(store);

@@ -118,8 +118,9 @@ export class Nemesis {
         }
         return;
       case 'lost answers':
-        // Adds no entry to `faultPeriods`, so the checkers still demand that each lease reaches its worker. The link
-        // keeps working, so the calling server can repeat its call at once.
+        // Drops some answers between servers. The link keeps working, so the calling server can retry at once. This
+        // fault therefore adds no `link` period to `faultPeriods`: on its own, it does not excuse a lease that expires
+        // without reaching its worker (`unseen-attempts.ts`).
         this.#network.lostAnswers = random.pick([0.05, 0.3]);
         await loop.sleep(ms);
         this.#network.lostAnswers = 0;

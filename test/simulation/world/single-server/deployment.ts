@@ -134,8 +134,8 @@ export class SingleServerDeployment implements Deployment {
     const { rates } = this.#faults;
     const isRestarting = random.chance(0.3);
     for (let round = 0; round < 6; round++) {
-      // Old tasks must be deleted despite faults. The first two rounds have store errors, and some runs kill the server
-      // in each round.
+      // Injects faults while the retention passes, to check that the server still deletes old tasks. The first two
+      // rounds have store errors. With `isRestarting`, each round also kills the server.
       this.#faults.rates = round < 2 ? { ...rates, unavailable: 0.05 } : rates;
       if (isRestarting) servers.pick(random)?.process.exit('kill');
       await this.#loop.sleep(RETENTION_MS * 0.625);
