@@ -161,6 +161,8 @@ export class DerivedState implements StateObserver {
     invariant(!loaded?.lacksLastTask, row, `the next id is ${log.nextId}, but the task before it is missing`);
     assertCheckpoint(row, log, open?.size ?? 0);
     invariant(!loaded?.hasSkippedTask, row, 'the scan cursor has passed a task that was never leased');
+    const areCountsRight = !loaded || (loaded.leased.length === log.leased && loaded.delayed === log.delayed);
+    invariant(areCountsRight, row, 'the counts of leased and delayed tasks do not match their rows');
     invariant(areMarksValid(log.trimMarks, log.nextId), row, 'the trim marks of a checkpoint are unreadable');
     open?.noteLoad(row);
     // Assigns these read-only fields without the undo log. No decision has seen the log yet, so there is nothing to

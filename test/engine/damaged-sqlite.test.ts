@@ -1,4 +1,4 @@
-/** Changes to a stopped SQLite store that the next server must survive without an audit. */
+/** Changes to a stopped SQLite store. The next server delivers all tasks, or quarantines their topic. */
 import Database from 'better-sqlite3';
 import { expect, onTestFinished, test } from 'vitest';
 import { openQueue } from '../../src/index.ts';
@@ -26,4 +26,27 @@ test.each([
   expect(tasks.map(({ payload }) => payload).sort()).toEqual([1, 2, 3]);
   const { ack } = await queue.settle({ ack: tasks.map(({ leaseId }) => ({ leaseId })) });
   expect(ack).toMatchObject(Array(3).fill({ ok: true }));
+});
+
+test.each([
+  ['a lease', "UPDATE task SET status = 'ready' WHERE status = 'leased'"],
+  ['a back-off', 'UPDATE task SET due_at = NULL'],
+  ['the end of a lease', "UPDATE task SET status = 'leased', lease_id = 'x', lease_until = 1 WHERE id = 2"],
+  ['the end of a back-off', 'UPDATE task SET due_at = 1 WHERE id = 2'],
+])('a topic is quarantined if the row of an open task has missed %s', async (_what, sql) => {
+  const path = tempFile();
+  const first = await openQueue({ store: `sqlite:${path}` });
+  await first.enqueue('t', [{ payload: 'leased' }, { payload: 'in back-off' }, { payload: 'ready retry' }]);
+  const [, delayed, ready] = await first.lease({ max: 3, leaseMs: 600_000 });
+  const nack = [
+    { leaseId: delayed!.leaseId, delayMs: 600_000 },
+    { leaseId: ready!.leaseId, delayMs: 0 },
+  ];
+  await first.settle({ nack });
+  await first.stop();
+  new Database(path).exec(sql).close();
+
+  const queue = await openQueue({ store: `sqlite:${path}` });
+  onTestFinished(() => queue.stop());
+  expect((await queue.why('t')).blockers).toContainEqual(expect.objectContaining({ code: 'damaged' }));
 });

@@ -80,7 +80,8 @@ type Effect =
  *   method.
  *
  * `scope` says how an API key with prefixes is confined:
- * - `topic`: outside the prefixes, a write is forbidden, and a read finds no topic.
+ * - `topic`: outside the prefixes, a write is forbidden. A read runs on a topic that does not exist, and only the
+ *   answer's field `topic` gets the caller's name back.
  * - `filter`: the command gets the prefixes as its last argument, and must ignore other topics.
  * - `custom`: code in `http/auth` or the route's handler confines the call.
  * - `refuse`: only keys for all topics can call it.

@@ -115,6 +115,8 @@ interface LoadedBytes {
 export interface LoadedOpenTasks {
   readonly open: OpenTasks;
   readonly leased: readonly TaskRow[];
+  /** The number of open tasks that wait for the end of a back-off. */
+  readonly delayed: number;
   /** Whether a task below the scan cursor was never leased. Only damage causes that. */
   readonly hasSkippedTask: boolean;
   /** Whether the log's last task (`nextId - 1`) is missing. Only damage causes that. See `mayEndEarly`. */
@@ -623,19 +625,20 @@ export class Loader {
 
   async #readOpenOf(checkpoint: CheckpointRow): Promise<LoadedOpenTasks> {
     const [open, leased] = [new OpenTasks(), [] as TaskRow[]];
-    let [hasSkippedTask, lacksLastTask] = [false, mayEndEarly(checkpoint)];
+    let [delayed, hasSkippedTask, lacksLastTask] = [0, false, mayEndEarly(checkpoint)];
     const visit = (row: TaskRow): void => {
       if (row.id >= checkpoint.scanCursor) return;
       if (isOpen(row)) open.track(null, row, false, UNRECORDED);
       hasSkippedTask ||= isUntouched(row);
       if (row.status === 'leased') leased.push({ ...row, ...NO_CONTENT });
+      else if (isOpen(row) && row.dueAt !== null) delayed++;
     };
     const hasHeads = this.#context.store.readTaskHeads !== undefined;
     const visitPages = (hasHeads ? this.#visitHeads : this.#visitRows).bind(this, checkpoint);
     const lastTask = { from: checkpoint.nextId - 1, to: checkpoint.nextId };
     if (lacksLastTask) await visitPages([lastTask], () => (lacksLastTask = false));
     if (!lacksLastTask) await visitPages(openPagesOf(checkpoint), visit);
-    return { open, leased, hasSkippedTask, lacksLastTask };
+    return { open, leased, delayed, hasSkippedTask, lacksLastTask };
   }
 
   /** Visits the rows of some pages of a log. Each page is a step, as many logs may be loading at once (Q10). */

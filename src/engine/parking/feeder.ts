@@ -104,8 +104,8 @@ export class Feeder {
   }
 
   /**
-   * Whether a feed of a request has no topic queued, but is likely to find one soon.
-   * @param steps how many index reads in a row may find nothing before a feed no longer counts (`Feed.isPromising`)
+   * Whether one of the feeds that serve a lease request is empty, but is likely to find a topic soon.
+   * @param steps after this many index reads in a row without a find, a feed is considered unlikely to find one
    */
   isSearching(request: Request, steps: number): boolean {
     return this.#feedsOf(request).some((feed) => feed.line.size === 0 && feed.isPromising(steps));

@@ -320,9 +320,8 @@ export class Feed {
       if (this.#rounds.get(shard) !== round) return;
       const leasable = topics.filter((topic) => scheduler.isLeasable(topic, this.tiers));
       const found = leasable.filter(({ name }) => !admitted.has(name));
-      // Queues `newcomers` only if this page has a leasable topic too. The feeder starts no further step by itself once
-      // the queue has a topic, and a newcomer may have no tasks left. So a queue of only newcomers could halt the
-      // search although there is nothing to lease.
+      // The feeder stops searching as soon as the queue has a topic. A newcomer may have no tasks left, so it must not
+      // be the only topic there. Newcomers therefore join the queue only together with a topic that is leasable.
       if (found.length > 0 && this.#newcomerRoom > 0) this.#addNewcomers();
       for (const topic of leasable) {
         if (admitted.has(topic.name)) scheduler.admit(topic);

@@ -62,9 +62,9 @@ export class WriteThrottle {
   readonly #topics = new KeyedMutex();
   readonly #turns = new FairSemaphore(1);
   /**
-   * One lock for each size class of decisions: 1 to 2 KiB, 2 to 4 KiB, and so on. After a backlog has ended, a waiting
-   * decision takes turns only while it holds the lock of its class. So decisions of similar size pass one by one.
-   * Otherwise many large decisions would collect their bytes side by side, run together, and cause the next backlog.
+   * One lock for each size class of decisions: 1 to 2 KiB, 2 to 4 KiB, and so on. When a backlog has ended, the locks
+   * let the waiting decisions of a class pass one by one. Otherwise many large decisions would run at the same moment,
+   * and cause the next backlog.
    */
   readonly #sizeClasses = Array.from({ length: 33 }, () => new FairSemaphore(1));
   #waiting = 0;
