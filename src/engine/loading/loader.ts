@@ -592,7 +592,11 @@ export class Loader {
     const stored = new Map(rows.filter((row) => row !== null).map((row) => [idOf(row), row]));
     // The object in `resident` is up to date even if its prefix was evicted during the read. Callers run this method
     // inside `#read`, whose cache pin prevents the eviction of any prefix that changes during the read.
-    return (key) => resident.get(idOf(key))?.toRow() ?? stored.get(idOf(key)) ?? null;
+    return (key) => {
+      const prefix = resident.get(idOf(key));
+      if (prefix === undefined) return stored.get(idOf(key)) ?? null;
+      return prefix.isNew ? null : prefix.toRow();
+    };
   }
 
   /** Reads the rows of prefixes. A remote store needs a request for each, so it is read in steps (Q10). */

@@ -59,8 +59,7 @@ export function sumOfShards(parts: readonly (Sums | null | undefined)[]): Sums {
 export class Prefix {
   readonly table = 'prefixCount';
   readonly key: KeyOf<'prefixCount'>;
-  /** Whether the prefix was made from a stored row. */
-  readonly wasLoaded: boolean;
+  readonly #wasLoaded: boolean;
   /** The next shorter prefix. Null: this is a root. */
   parent: Prefix | null = null;
   /** Null: the prefix has no row in the table `prefix`. */
@@ -93,7 +92,7 @@ export class Prefix {
 
   constructor(key: KeyOf<'prefixCount'>, row: PrefixCountRow | null) {
     this.key = key;
-    this.wasLoaded = row !== null;
+    this.#wasLoaded = row !== null;
     if (row !== null) this.restore(row);
   }
 
@@ -127,6 +126,11 @@ export class Prefix {
   nextRow(): PrefixCountRow {
     this.#version++;
     return this.toRow();
+  }
+
+  /** Whether no commit has written the row yet. See `Log.isNew`. */
+  get isNew(): boolean {
+    return !this.#wasLoaded && this.#version === 0;
   }
 
   get root(): Prefix {

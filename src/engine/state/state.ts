@@ -329,12 +329,8 @@ export class State {
     const { trimmed, stored, topics } = this.#unsent;
     this.#unsent = { trimmed: [], stored: new Map(), topics: new Set() };
     const changes = this.#cache.takeChanges();
-    for (const [target, before] of stored) {
-      // A row is new if the store does not have it yet. Version 0 alone does not prove that, because a damaged row that
-      // was loaded from the store may have version 0 too.
-      const isNew = !target.wasLoaded && before.version === 0;
-      changes.push({ table: target.table, before: isNew ? null : before, after: target.nextRow() } as Change);
-    }
+    for (const [target, before] of stored)
+      changes.push({ table: target.table, before: target.isNew ? null : before, after: target.nextRow() } as Change);
     return { number: this.#cache.commits, changes, trimmed, topics, undo: this.undo.seal() };
   }
 

@@ -40,8 +40,7 @@ const PURGE_STEPS_PER_LEASE = 10;
 export class Log {
   readonly topic: Topic;
   readonly tier: number;
-  /** Whether the log was made from a stored checkpoint. */
-  readonly wasLoaded: boolean;
+  readonly #wasLoaded: boolean;
 
   // The columns of the log's checkpoint. `CheckpointRow` explains them, and `State.edit` makes them writable.
   readonly version: number = 0;
@@ -98,7 +97,7 @@ export class Log {
   constructor(topic: Topic, tier: number, row: CheckpointRow | null) {
     this.topic = topic;
     this.tier = tier;
-    this.wasLoaded = row !== null;
+    this.#wasLoaded = row !== null;
     if (row !== null) this.restore(row);
   }
 
@@ -110,9 +109,14 @@ export class Log {
     return isActive(this);
   }
 
+  /** Whether no commit has written the checkpoint yet. The version alone cannot tell: a damaged row may have 0 too. */
+  get isNew(): boolean {
+    return !this.#wasLoaded && this.version === 0;
+  }
+
   /** Whether the log has ever had a task. A query or an aborted decision can create a log that never had one. */
   get isKnown(): boolean {
-    return this.wasLoaded || this.version > 0 || this.isActive;
+    return !this.isNew || this.isActive;
   }
 
   /** The number of open tasks that can be leased again now. */
