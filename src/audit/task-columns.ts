@@ -7,7 +7,14 @@ import { type AnyTask, placeOf } from '../engine/state/task-id.ts';
 import { changed, isPurged, isSettled, isUntouched } from '../engine/state/task-row.ts';
 import { isDelayed } from '../engine/state/transitions.ts';
 import type { Change } from '../storage/store.ts';
-import { type CheckpointRow, isContentRef, isFragment, LOST_CONTENT, type TaskRow } from '../storage/tables.ts';
+import {
+  type CheckpointRow,
+  type Content,
+  isContentRef,
+  isFragment,
+  LOST_CONTENT,
+  type TaskRow,
+} from '../storage/tables.ts';
 import type { Audit } from './audit-context.ts';
 import { checkPointers } from './messages.ts';
 
@@ -104,16 +111,16 @@ async function checkContent(audit: Audit, task: AnyTask): Promise<void> {
     const value = isLarge ? (await audit.store.read('content', [{ topic, uid, name }]))[0]?.value : task[name];
     if (value === undefined || (isLarge && value === LOST_CONTENT))
       audit.report('missing-content', { topic, uid }, `its ${name}`, 'restore a backup');
-    else if (!isSettled(task) && value !== LOST_CONTENT && faultOf(() => decode(value)) !== null)
+    else if (!isSettled(task) && value !== LOST_CONTENT && !isDecodable(value))
       audit.report('damaged-task', { topic, uid }, `its ${name} is not JSON`, 'restore a backup');
   }
 }
 
-function faultOf(read: () => unknown): string | null {
+function isDecodable(content: Content | null): boolean {
   try {
-    read();
-    return null;
-  } catch (error) {
-    return (error as Error).message;
+    decode(content);
+    return true;
+  } catch {
+    return false;
   }
 }
