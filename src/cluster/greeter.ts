@@ -23,9 +23,8 @@ import { type Peer, type Peers, PeerUnreachableError, SLOW_PEER_MS } from './pee
 type Reply = readonly string[] | null;
 
 /**
- * How long this server reports a failed greeting to other servers. Its reply to a joining server (`answer`) lists the
- * members that this server failed to greet. A member stays in that list for this long, or for as long as the link to
- * the member is cut. The time covers about two attempts to join.
+ * How long this server tells joining servers that it has failed to greet a member. The time covers about two attempts
+ * to join. A cut link to the member is reported for as long as it lasts.
  */
 const MISSED_MS = 30_000;
 /**

@@ -157,9 +157,8 @@ export class LeaseFanOut {
     const { signal, waitMs = 0, precedesWait = false, ...immediate } = request;
     const startedAt = this.#env.monotonic();
     const isOver = () => signal?.aborted || isStopped();
-    // A prefetch-only call just fills the worker's buffer. Such calls get their own entry in `#rotations`. If they
-    // shared one with normal calls and the two kinds alternated, one server could get only prefetch-only calls. That
-    // server's topics that forbid prefetching would then starve.
+    // Calls that only prefetch rotate through the servers separately. Otherwise one server could get only such calls,
+    // and its topics that forbid prefetching would starve.
     const key = isPrefetchOnly(request) ? `${selection.key} ahead` : selection.key;
     for (;;) {
       const [{ isHere, others }, changes] = [this.#sourcesOf(request), this.#changes];

@@ -83,9 +83,8 @@ export class DerivedState implements StateObserver {
 
   onTopicChanged(topic: Topic): void {
     this.#engine.leases.recharge(topic);
-    // Skips the scheduler if only the topic's index entries have changed (`isUpdating`), because the tasks are the
-    // same. A parked topic is the exception, because the feeder may have missed the topic while its index entry was
-    // outdated. `scheduler.update` then unparks the topic, or makes the feeder search again.
+    // Tells the scheduler about the change. If only index entries have changed, that matters only for a parked topic,
+    // which the feeder may have missed under its old entry.
     if (topic.isParked || !this.#engine.indexEntries.isUpdating) this.#engine.scheduler.update(topic);
   }
 
@@ -125,9 +124,8 @@ export class DerivedState implements StateObserver {
     } catch (error) {
       state.quarantine(topic, (error as Error).message);
     }
-    // Parks a topic that was loaded with ready tasks, so that it cannot overtake other topics that wait for the feeder.
-    // The exception is a topic in a fully loaded shard. The feeder skips such shards, so it would never unpark the
-    // topic.
+    // Parks a topic that was loaded with ready tasks, so that it cannot overtake other parked topics. Topics of a fully
+    // loaded shard are never parked, because the feeder does not search such a shard.
     topic.isParked = topic.hasReady(null) && !this.#engine.shards.loaded.has(topic.shard);
     state.residents.update(topic);
     leases.recharge(topic);

@@ -256,8 +256,8 @@ export class EngineQueue extends QueueBase implements Queue {
   }
 
   /**
-   * Makes the list of workers (`queries/workers.ts`) show a lease call as waiting. The cluster uses it for a call that
-   * waits only for tasks of other servers, because this server's scheduler does not know such a call.
+   * Shows a lease call as waiting in the list of workers (`queries/workers.ts`). The cluster uses this for calls that
+   * wait only for other servers.
    * @returns a function that removes the call from the list
    */
   listAsWaiting(request: LeaseRequest): () => void {
@@ -340,8 +340,8 @@ export class EngineQueue extends QueueBase implements Queue {
   }
 
   /**
-   * Stops the queue once `delivered` resolves. First starts a lease grace, a short period in which no lease runs out.
-   * Workers need that time, because the stopping HTTP server no longer lets them extend or settle their leases.
+   * Stops the queue once `delivered` resolves. No lease runs out for a short while, because workers cannot reach a
+   * stopping server to extend their leases.
    * @param delivered resolves when the HTTP server has sent or released all tasks that it has leased
    */
   stopAfter(delivered: Promise<void>): Promise<void> {

@@ -380,9 +380,10 @@ export class Engine {
   }
 
   /**
-   * The most bytes that a decision may write to a remote store. Commits are stored in order, so a large one delays all
-   * tenants (Q10). While a tenant is active, the limit therefore drops to `KNOBS.recordBytes`. It drops only for a
-   * caller that has passed its own `maxBytes`, because only such a caller can retry with a smaller decision.
+   * The most bytes that a decision may write to a remote store. While a tenant is active, the limit is low, because a
+   * large commit delays all later ones (Q10).
+   * @param maxBytes the caller's own limit. Without one, the caller cannot split its decision, so it keeps the high
+   * limit
    */
   #writeLimit(maxBytes: number): number {
     const mustStaySmall = maxBytes < MAX_DECISION_BYTES && this.env.isTenantActive?.();
@@ -437,9 +438,7 @@ export class Engine {
 
   /**
    * Like `execute`, for one step of long work on a topic. The step first waits for a turn in the step scheduler (Q10).
-   *
-   * On a remote store, the step also waits for room in the write window. After a cache miss, the step waits for a new
-   * turn, because its old turn has ended by the time that the remote store returns the rows.
+   * On a remote store, it also waits for room in the write window, and for a new turn after each cache miss.
    */
   async step<A>(topic: string, decide: () => A, maxBytes?: number): Promise<A> {
     await this.steps.turn(topic);
@@ -459,9 +458,8 @@ export class Engine {
   }
 
   /**
-   * Like `resumableStep`, for a decision that ends at most `count` tasks. If the decision is too large, retries with
-   * fewer tasks. The caller cannot know the size in advance: ending a small task also rewrites any debounced task that
-   * waits for it (`HELD`), and the debounced task may be large.
+   * Like `resumableStep`, for a decision that ends at most `count` tasks. If the decision turns out too large, retries
+   * with fewer tasks.
    */
   shrinkingStep<A>(topic: string, count: number, decide: (count: number) => A): Promise<A> {
     return withShrinking(Math.min(count, this.steps.rows), (fewer, maxBytes) =>
@@ -509,9 +507,8 @@ export class Engine {
     const eviction = this.state.residents.handOver(isLost, KNOBS.evictionsPerTurn);
     const evictSome = (isFirstStep = false): void => {
       if (!eviction.next().done) this.env.soon(evictSome);
-      // Wakes all waiting lease calls after an eviction that took several steps. Between the steps, hidden topics were
-      // still among the ready topics. A lease call checks only the first few ready topics, so it may have seen only
-      // hidden ones, and begun to wait although other topics had tasks.
+      // Wakes all waiting lease calls after a long eviction. While it ran, the leaving topics may have hidden other
+      // ready topics from those calls.
       else if (!isFirstStep) this.scheduler.waiters.wakeAll();
     };
     evictSome(true);
@@ -571,11 +568,8 @@ export class Engine {
   }
 
   /**
-   * Schedules another commit, to serve the woken lease calls that `#beforeSend` had no room or time for. `sendNow`
-   * sends that commit before other calls can fill it.
-   *
-   * `#isServePending` allows only one pending callback. Every commit may call this method, so without the flag the
-   * number of pending callbacks could keep growing (Q10).
+   * Schedules another commit, to serve the woken lease calls that did not fit into this one. At most one such commit is
+   * pending (Q10).
    */
   #serveSoon(): void {
     if (this.#isServePending) return;
@@ -594,12 +588,11 @@ export class Engine {
       this.scheduler.waiters.wakeAll();
     }
     const { residents } = this.state;
-    // While commits fail, many topics cannot be evicted, because they need a commit first. Checking all topics would be
-    // slow and free little. So the eviction gives up once it has had to keep `KNOBS.stepRows` topics.
+    // While commits fail, many topics cannot be evicted. So the eviction gives up early, instead of checking them all.
     const maxKept = this.commits.isFailing ? KNOBS.stepRows : Number.POSITIVE_INFINITY;
     residents.evict(this.commits.oldestInFlight, true, maxKept);
-    // Memory can still be over budget, because running calls pin their rows in the cache. If so, this evicts again when
-    // the oldest pin is released. It starts a commit for that purpose, because eviction runs only after commits.
+    // If running calls keep memory over budget with their cache pins, evicts again when the oldest pin ends. Eviction
+    // runs only after commits, so this starts one.
     const pin = residents.isOverBudget ? residents.cache.oldestPin : undefined;
     if (pin !== undefined) pin.onEnd = () => void this.commits.join();
   }

@@ -14,9 +14,9 @@ const withApiErrors = <T>(call: () => Promise<T>): Promise<T> =>
   call().catch((error: unknown) => Promise.reject(toQueueError(error)));
 
 /**
- * Stands in for an API key whose row is damaged, so that all other keys still work. It admits no caller, because no
- * secret matches its hash. Do not mark it as revoked: if the store has no valid key, a loopback server may start
- * without authentication (`mustHaveNoKey` in `serve.ts`). Damage to the only key would then admit all callers.
+ * Stands in for an API key whose row is damaged. No secret matches its hash, so it admits no caller.
+ * Do not mark it as revoked: a loopback server without any valid key may start without authentication (`mustHaveNoKey`
+ * in `serve.ts`).
  */
 const DAMAGED_KEY: Omit<KeyRow, 'id'> = {
   ...{ name: 'damaged', description: 'The stored key is unreadable. Revoke it, and create a new one.' },
@@ -49,10 +49,8 @@ export function apiKeys(engine: Engine): KeyStore {
     readKeys: () =>
       withApiErrors(async (): Promise<StoredKeys> => {
         const version = await readVersion();
-        // `confirm` runs after each page. If the keys have changed since `version` was read, the page may show a change
-        // that is not durable yet. `confirm` then waits for that commit, and throws if the store refuses it.
-        // Without `confirm`, the keyring could cache the refused change under `version`. The rollback would restore the
-        // same `version`, so the keyring would see no reason to reload.
+        // If the keys have changed during the read, waits until that change is durable. Otherwise the keyring could
+        // cache a change that is later rolled back.
         const confirm = () => engine.execute(latestVersion, (latest) => latest !== version);
         return { version, keys: await keysIn(store, confirm) };
       }),

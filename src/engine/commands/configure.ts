@@ -49,9 +49,8 @@ function patched(own: Own, all: TopicSettings, inherited: TopicSettings, patch: 
   const next = merged(own, checkSettings(all, inherited, patch));
   if (patch.ifOwn === undefined) return next;
   const changed = differences(own, merged(own, checkChanges(patch.ifOwn, '/ifOwn')));
-  // `ifOwn` holds the settings that the caller expects. `changed` names the settings that have another value now.
-  // A difference is a conflict, unless the patch would change nothing. That exception lets a caller repeat a successful
-  // call whose answer was lost.
+  // Refuses the patch if the settings are not those that the caller expects (`ifOwn`). A patch that changes nothing is
+  // always accepted, so that a caller can repeat a successful call.
   if (changed.length > 0 && differences(own, next).length > 0)
     throw new QueueError('settings-conflict', `Another call has changed ${changed.join(', ')} meanwhile.`);
   return next;

@@ -71,15 +71,15 @@ export async function setSchedule(
   checkScheduleName(name);
   const topic = checkTopic(input.topic);
   const settings = await settingsOf(engine, topic);
-  // Accepts the schedule's stored priority in a call that pauses the schedule, even if the topic's setting `bands` no
-  // longer allows that priority. Otherwise the validation would refuse the call, and the schedule would keep firing.
+  // Pausing a schedule must always work. So a pause may keep the schedule's priority, even if the topic no longer
+  // allows that priority.
   const hasStoredPriority = (): boolean => state.get('schedule', { name })?.priority === input.priority;
   const isPause = input.paused === true && input.priority !== undefined && (await engine.execute(hasStoredPriority));
   await engine.topicScan.checkedPause(topic);
   const allowed = isPause ? { ...settings, bands: [input.priority!] } : settings;
   const given = checkSchedule(name, input, allowed, env.now(), engine.maxPayloadBytes);
-  // Computes the next firings only to cache them for `infoOf` below. For a pattern that rarely fires, this can take
-  // many milliseconds. At this point of the call, that CPU time is charged to the caller's API key.
+  // Caches the next firings for `infoOf` below. Computing them can be slow, and here that time is charged to the
+  // caller's API key.
   nextFirings(given, env.now());
   const seenAt = optionalInteger(input.ifUpdatedAt, '/ifUpdatedAt', 0, Number.MAX_SAFE_INTEGER);
   const change = (): ScheduleRow => {
@@ -221,9 +221,8 @@ async function fireLocked(engine: Engine, name: string, log: QueueLogger): Promi
       log.warn({ schedule: name, code: refused.code }, 'refused to enqueue the task of a schedule');
     }
     const retryReason = refused === undefined ? null : reasonToRetry(refused, row, due.times[0]! < now - RETRY_MS);
-    // If a refused firing will be retried, records only the firings before it as done. Recording them keeps the retry
-    // from enqueuing them again. Message ids alone would not prevent that: they are unique only within a topic, and the
-    // schedule may get another topic before the retry.
+    // If a refused firing will be retried, records only the firings before it as done. The retry then begins at the
+    // refused firing.
     const results = retryReason === null ? answers : answers.slice(0, answers.indexOf(refused!));
     if (retryReason !== null && results.length === 0) return postpone(engine, row, retryReason);
     const missed = due.missed + results.filter(({ id }) => id === null).length;
@@ -285,9 +284,8 @@ const firingBytes = ({ payload, metadata }: ScheduleRow): number =>
 /**
  * Enqueues one task for each of `times`. It first reserves memory for the tasks, because many schedules with large
  * payloads can fire at once (Q10).
- * @param readAt when the schedule's row was read. The topic's owner refuses an enqueue that arrives long after
- * `readAt`. By then, another server may have enqueued these firings, and the message ids that deduplicate them may have
- * expired
+ * @param readAt when the schedule's row was read. An enqueue that arrives long after this time is refused, because it
+ * could be a duplicate
  */
 function enqueueFirings(
   engine: Engine,
@@ -315,9 +313,8 @@ async function inFittingParts(
   if (results !== null) return results;
   const [first, second] = halvesOf(tasks);
   const head = await inFittingParts(first, send);
-  // If the first half was refused because the store or topic is full, gives the second half the same refusal without
-  // sending it. Before a retry, `fireLocked` records only the firings that precede the refused one. So if the second
-  // half were sent and accepted, its tasks would be enqueued, but not recorded as fired.
+  // If the store or topic is full, refuses the second half without sending it. The retry begins at the first refused
+  // firing, so it would enqueue the second half again.
   const full = head.find((result) => 'code' in result && ['store-full', 'topic-full'].includes(result.code));
   return [...head, ...(full === undefined ? await inFittingParts(second, send) : second.map(() => full))];
 }

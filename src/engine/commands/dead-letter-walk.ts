@@ -78,8 +78,8 @@ export async function walkDeadLetters(
     await allFinished(Array.from({ length: limit === undefined ? KNOBS.walkedTopics : 1 }, walkSome));
   };
   try {
-    // Several topics are walked in parallel, and only the first failure is thrown. That failure becomes
-    // `outcome-unknown` if the walk has changed letters, or if one of the later failures has an unknown outcome.
+    // Reports a failure as `outcome-unknown` if the walk has changed letters, or may have changed them in another topic
+    // that failed too.
     await acrossTopics(engine, walkAll, () => changed > 0 || failures.slice(1).some(isOutcomeUnknown));
   } finally {
     if (changed > 0) engine.queryCache.clearBelow(begin!);
@@ -113,9 +113,8 @@ async function withReason(engine: Engine, page: readonly KeyOf<'task'>[], reason
   };
   while (matches.length < page.length) {
     await steps.turn(page[0]!.topic);
-    // If a letter matches, waits for a commit, so that the letter is durable before the walk relies on its key. A
-    // rollback could otherwise remove the letter, and free its id for a new letter with another reason. The walk would
-    // then change the new letter by mistake.
+    // Waits until the matching letters are durable. After a rollback, their ids could belong to other letters, which
+    // the walk must not change.
     matches.push(...(await engine.execute(examineSlice, (slice) => slice.includes(true))));
   }
   return page.filter((_, index) => matches[index]);

@@ -176,9 +176,8 @@ function load(
 }
 
 /**
- * Serializes an invalid task's payload for the checksum, in the same form as a valid task's payload. A task must have
- * the same checksum when the producer retries the call. By then, a change of the topic's settings may have made the
- * task valid.
+ * Serializes an invalid task's payload like a valid one. So the task keeps its checksum if new topic settings make it
+ * valid before the producer's retry.
  */
 function textOf({ payload }: TaskInput): Payload {
   try {

@@ -63,10 +63,8 @@ export interface Call {
 /** An upper bound for the time a server spends on retrying a call: the first try, a failover, and the second try. */
 const RETRY_SPAN_MS = 120_000;
 /**
- * Replaces `RETRY_SPAN_MS` for the tasks that a schedule enqueues: `checkRetry` accepts their retries for almost a day.
- * A short limit could refuse a prompt retry, because `firstTriedAt` may come from another server's clock. Two servers'
- * clocks can differ by hours after the database's clock was set back. The long limit is safe, because the message ids
- * of these tasks stay taken for at least a day (`FIRING_WINDOW_MS`).
+ * Like `RETRY_SPAN_MS`, for the tasks that a schedule enqueues: almost a day. It is this long because the first try may
+ * have been timed by another server, whose clock can be hours off.
  */
 const FIRING_SPAN_MS = FIRING_WINDOW_MS - RETRY_SPAN_MS;
 const OPTIONS: ReadonlySet<string> = new Set<keyof EnqueueOptions>(['idempotencyKey', 'firstTriedAt']);
@@ -83,8 +81,8 @@ export async function enqueue(
   const key = checkIdempotencyKey(options.idempotencyKey);
   const { state, env } = engine;
   const copies = copyInput(inputs);
-  // Fixes the time and the uids outside the decision, so that they stay the same when it reruns. The engine writes a
-  // large payload between two runs, under a key that contains the task's uid and due time. The rerun must use that key.
+  // Chooses the time and the uids once, so that each run of the decision uses the same ones. A large payload is written
+  // between two runs, and its key depends on them.
   const now = env.now();
   const isFiring = copies.every((input) => typeof input?.messageId === 'string' && isFiringId(input.messageId));
   const isRetry = checkRetry(options.firstTriedAt, now, isFiring ? FIRING_SPAN_MS : RETRY_SPAN_MS);
@@ -158,9 +156,8 @@ export function enqueueOne(engine: Engine, call: Call, task: CheckedTask, index:
 }
 
 /**
- * Requests the rows of all the tasks' message ids in one read. Message ids that are derived from an idempotency key are
- * numbered in sequence. For such ids, it also prefetches the next numbers, which saves a read when the client sends
- * more tasks.
+ * Requests the rows of all the tasks' message ids in one read. If the ids are numbered in sequence (from an idempotency
+ * key), also prefetches the next numbers.
  */
 function needMessages({ state }: Engine, topic: string, tasks: readonly Checked[]): void {
   const ids = tasks.map((task) => (task instanceof QueueError ? null : task.messageId)).filter((id) => id !== null);
@@ -268,24 +265,23 @@ function insert(
 function messageRow({ state }: Engine, topic: Topic, messageId: string, { onDuplicate }: CheckedTask, now: number) {
   const key = { topic: topic.name, key: messageIdKey(messageId) };
   let row = state.get('message', key);
-  // Moves the message id to the current generation if its task has survived a purge (see `hasSurvived`). That happens
-  // to a task that is enqueued during the purge. In the older generation, its id would wrongly count as free.
+  // A task that is enqueued during a purge survives it (see `hasSurvived`). Its message id must stay taken, so this
+  // moves the id to the current generation.
   if (row?.settledAt === null && row.generation < topic.generation && resolvePointer(state, topic, row.key, null)) {
     state.put('message', row, changed(row, { generation: topic.generation }));
     row = state.get('message', key);
   }
-  // Clears `row.heldBy` if a purge has freed the message id. That column names the earlier task for which a debounced
-  // task has to wait (see `HELD`). A freed id no longer makes any task wait.
+  // If a purge has freed the message id, a debounced task with that id stops waiting for its predecessor (see `HELD`).
   if (row?.heldBy != null && row.generation < topic.generation) {
     endHold(state, messageId, row, now);
     row = state.get('message', key);
   }
   if (row?.settledAt !== null) return row;
-  // With `keep`, skips reading the earlier task, because crawlers send mostly duplicates. The read would rarely matter:
-  // even if that task has just expired, the dedup window still blocks its id. The read is needed in three cases:
+  // With `keep`, skips reading the earlier task, because crawlers send mostly duplicates. The read is
+  // needed only if the message id may be free again:
   // - The topic has no dedup window.
   // - A purge is running.
-  // - The earlier task is held (see `HELD`). A held task has no timer, so it may have expired long ago.
+  // - The earlier task is held (see `HELD`), and so may have expired unnoticed.
   const mayHaveEnded = topic.settings.dedupWindowMs === 0 || topic.row?.purging === 1 || row.heldBy !== null;
   if (onDuplicate === 'keep' && !mayHaveEnded) return row;
   // Ends the earlier task now if it has expired or was purged, but its row does not show that yet. Otherwise the new

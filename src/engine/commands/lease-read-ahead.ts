@@ -45,9 +45,9 @@ export async function executeLease(
 }
 
 /**
- * Counts the calls that wait after a cache miss in a topic. When the count reaches 2, 4, 8 and so on, reads ahead for
- * twice that many calls. Reading only at these counts keeps the total work linear in the number of calls.
- * @returns a function that resets the count. Call it when the rows have arrived, or their read has failed
+ * Counts the lease calls that wait for a topic's rows. When the count reaches 2, 4, 8 and so on, reads ahead enough
+ * rows for twice that many calls.
+ * @returns a function that resets the count. Call it when the read has ended
  */
 function countMiss(engine: Engine, topic: string, request: CheckedLease): () => void {
   const calls = engine.leaseMisses.getOrInsertComputed(topic, () => ({ count: 0 }));

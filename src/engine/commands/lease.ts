@@ -59,11 +59,7 @@ interface Call {
   readonly shares: Map<Topic, Share>;
   /** The number of purged or expired tasks that the call has ended. */
   ended: number;
-  /**
-   * The cost of the call's skipping, in rows. The call stops when `ended + skipped` reaches `KNOBS.stepRows`.
-   * - Skipping a long run of settled tasks adds `KNOBS.stepRows`, so the call stops at once (see `nextTask`).
-   * - Skipping an inconsistent log adds 1 (see `skipUnleasableLog`).
-   */
+  /** The cost of the tasks and logs that the call has skipped, in rows. See `hasCleanedStep` for its limit. */
   skipped: number;
   /** The last topic in which the call has ended or skipped tasks. */
   cleaned: Topic | null;
@@ -198,9 +194,8 @@ const isFull = (call: Call): boolean =>
   hasCleanedStep(call);
 
 /**
- * Sends a topic to the back of the round robin if the call has used up its budget on cleaning that topic. Cleaning
- * means ending purged or expired tasks, and skipping settled ones. Without this, the topic would stay first, and block
- * the other topics until it is clean (Q8).
+ * Sends a topic to the back of the round robin if the call has spent its whole budget on that topic's purged, expired
+ * or settled tasks. Otherwise the topic would block the others until all such tasks are gone (Q8).
  */
 function chargeCleaning({ feeder }: Engine, call: Call, selection: Selection): void {
   if (call.cleaned !== null && (hasCleanedStep(call) || (call.tasks.length === 0 && isFull(call))))
@@ -226,9 +221,8 @@ const isPrefetching = ({ tasks, request }: Call): boolean => tasks.length >= req
  * Whether a task may wait in a worker's buffer. These tasks may not:
  * - A task of a topic with limits (see `allowsPrefetch`).
  * - A task with a time-out, because the time would run while it waits.
- * - A task whose lease ran out twice or more. The client suspects such a task of crashing workers, and would hold back
- *   other suspected tasks while this one is in the buffer (`client/suspects.ts`).
  * - A task on its last attempt, because a crash of the worker would dead-letter it before it runs.
+ * - A task whose lease ran out twice, because it may crash workers (`client/suspects.ts`).
  */
 const mayPrefetch = ({ settings }: Topic, { attempt, maxAttempts, maxRunMs, history }: TaskRow): boolean =>
   allowsPrefetch(settings) &&
@@ -262,9 +256,8 @@ function takeByTier(engine: Engine, call: Call, width: number): boolean {
     chargeCleaning(engine, call, selection);
     // Stops if a task of this tier was too large or could not be prefetched. Lower tiers must not overtake it.
     if (topics.some((topic) => call.shares.get(topic)?.isDeclined)) break;
-    // Also stops if the call has tried `width` topics, and has ended or skipped tasks (`call.cleaned`). The tried
-    // topics may have had nothing to lease, while further topics of this tier have ready tasks. Lower tiers must not
-    // overtake those tasks.
+    // Stops if the tier may have more topics than the call has tried, and the tried ones had purged, expired or settled
+    // tasks. Lower tiers must not overtake the untried topics.
     if (topics.length === width && call.cleaned !== null) break;
     call.awaitsFeeder =
       !isFull(call) && (call.tasks.length > 0 || !isPrefetching(call)) && feeder.expectsMore(selection);
@@ -274,9 +267,8 @@ function takeByTier(engine: Engine, call: Call, width: number): boolean {
 }
 
 /**
- * Returns a topic's logs of tier `lowest` and above, the highest first. The higher tiers are included because
- * `takeByTier` tries only some topics in each tier. It may first meet a topic in a low tier, although the topic has
- * more urgent tasks too. Those tasks must still be leased first (Q7).
+ * Returns a topic's logs of tier `lowest` and above, the highest first. So a topic that was found in a low tier still
+ * gives its more urgent tasks first (Q7).
  */
 const logsFrom = ({ logs }: Share, lowest: number): readonly Log[] =>
   logs.filter(({ tier }) => tier >= lowest).sort((a, b) => b.tier - a.tier);
@@ -312,9 +304,8 @@ function takeInRounds(engine: Engine, call: Call, width: number): boolean {
   }
   for (const { topic, count } of shares)
     if (count > 0) feeder.countTurns(request, topic, Math.ceil(count / tasksPerTurn));
-  // Counts the turns of the last round a second time, to move that round's topics behind the other topics. The call may
-  // have filled up partway through the round, so that only the first topics got an extra turn. If those topics stayed
-  // in front, they would get the extra turn in every call.
+  // The call may have filled up partway through its last round, so that only some topics got a turn in that round.
+  // Moves those topics further back, or they would get the extra turn in every call.
   if (lastRound !== firstRound) {
     for (const { share, turns } of lastRound.filter(({ share, turns }) => turns > 0 && !share.topic.isParked))
       scheduler.readyTopics.countTurns(share.topic, request.tiers, turns, state.undo);
@@ -347,9 +338,8 @@ function shareOf(engine: Engine, call: Call, topic: Topic): Share {
   if (known !== undefined) return known;
   const allowed = allowedIn(engine, topic, call.request);
   if (allowed < 1 || engine.scheduler.readyTopics.hasStaleEntry(topic)) {
-    // `readyTopics` has an outdated entry for this topic. Possible causes: its prefix has just got a limit, the clock
-    // was set back, or a bug has lost an update. `offer` corrects the entry. Otherwise the topic would stay in front,
-    // and block the topics behind it (Q8).
+    // The topic's entry in `readyTopics` is outdated, for example because its prefix has just got a limit. `offer`
+    // corrects the entry, so that the topic does not block those behind it (Q8).
     call.hasMetBlocked = true;
     engine.state.undo.afterDecision(() => engine.scheduler.offer(topic));
   }
@@ -397,9 +387,8 @@ function take(engine: Engine, call: Call, share: Share, logs: readonly Log[], li
         left--;
         if (!topic.settings.ordered) continue;
         share.historyBytes += historyBytes(row);
-        // In an ordered topic, stops after a task whose earlier lease ran out. The worker may suspect that task of
-        // causing a crash, and release it unstarted (`client/suspects.ts`). Later tasks of this call would then
-        // overtake it.
+        // Stops after a task whose earlier lease ran out. The worker may release such a task unstarted
+        // (`client/suspects.ts`), and later tasks of an ordered topic must not overtake it.
         if (lapsesOf(row.history) > 0 || share.historyBytes > ORDERED_HISTORY_BYTES) [share.allowed, left] = [0, 0];
       }
     }
@@ -440,9 +429,8 @@ function nextTask(engine: Engine, call: Call, log: Log, wanted: number): TaskRow
   const skipped = derived.skipSettled(log);
   const row = log.scanCursor < log.nextId ? taskIn(log, log.scanCursor) : null;
   if (row === undefined) {
-    // After skipping many settled tasks, ends the call (`call.skipped` makes `isFull` true), so that the advanced scan
-    // cursor is committed. Reporting a cache miss instead would roll the cursor back, and the rerun would need all
-    // skipped rows in the cache again.
+    // After skipping many settled tasks, ends the call, so that the advanced scan cursor is committed. A cache miss
+    // would roll the cursor back instead.
     if (retry !== undefined && skipped >= Math.min(KNOBS.stepRows, rowsWithinBytes(log, log.scanCursor - skipped))) {
       call.skipped += KNOBS.stepRows;
       call.cleaned = log.topic;
@@ -468,9 +456,8 @@ export function uncachedRetries(log: Log, count: number): KeysRequest {
 }
 
 /**
- * Handles an inconsistent log, which counts ready retries that its retry queue does not have. Lease calls skip the
- * log's topic for a while. Otherwise the topic would stay first in the round robin, and starve the others. The rescuer
- * restores the missing retries later.
+ * Handles a bug: a log counts ready retries, but its retry queue is empty. Lease calls skip the topic for a while, so
+ * that it does not starve the others. The rescuer restores the queue later.
  */
 function skipUnleasableLog({ state, scheduler }: Engine, call: Call, log: Log): void {
   invariant(log.readyRetries > 0, log.toRow(), 'a task is counted as ready, but does not exist');
@@ -498,8 +485,7 @@ function leaseTask({ state }: Engine, call: Call, log: Log, row: TaskRow): void 
   const maxRunMs = maxRunMsOf(row, settings);
   const leaseUntil = now + Math.min(request.leaseMs ?? settings.leaseMs, maxRunMs ?? Number.POSITIVE_INFINITY);
   const attempt = row.attempt + 1;
-  // Removes the task from the retry queue now, instead of leaving that to `nextRetry`. Otherwise, if the task failed
-  // again, its old entry could still be at the front of the queue, and the task would overtake older retries.
+  // Removes the task from the retry queue, so that it joins the back of the queue if it fails again.
   if (isRetry(row)) log.open?.dropFirstRetry(state.undo);
   const leased = successor(row);
   leased.status = 'leased';

@@ -20,8 +20,8 @@ import { allowedIn, lease } from './lease.ts';
 import { executeLease } from './lease-read-ahead.ts';
 
 /**
- * Even a call with a short `waitMs`, or with 0, may repeat its lease attempts for this long. A call needs more attempts
- * if it has only ended purged or expired tasks, if a topic was unavailable, or if the feeder is still searching.
+ * A call may repeat its lease attempt for this long, even with `waitMs: 0`. It does so if it has found only purged or
+ * expired tasks, if a topic was unavailable, or if the feeder is still searching.
  */
 const CLEANUP_MS = 500;
 
@@ -158,8 +158,7 @@ class LongPoll {
       quarantineDamaged(this.#engine.state, error);
       return this.#avoidUnavailable(asUnavailable(this.#engine, this.#request, error));
     }
-    // Fails the call if the feeder's reads have failed, instead of searching again. The state `leasing` means that the
-    // call has found no task. Unless `#isEarly` is set, `filling` has already settled, so the `await` only rethrows.
+    // If the call has found no task and the feeder's reads have failed, throws their error.
     if (this.#state.name === 'leasing' && !this.#isEarly) await filling;
   }
 
@@ -358,8 +357,7 @@ export async function untilReady(
     lacksTopics = false;
     feeder.checkRoom(request);
     const unpinFeeds = feeder.pin(request);
-    // If the feeder's reads fail, the call goes on without the topics that those reads would have found. The feeder
-    // retries later. A retry in this loop could block the event loop, because a read can fail without any delay.
+    // If the feeder's reads fail, goes on with the topics in memory. Retrying here could block the event loop.
     const filling = feeder.fill(request);
     let hasFailed = false;
     filling?.catch(() => (hasFailed = true));
@@ -430,8 +428,8 @@ function readyByTier(engine: Engine, request: CheckedLease): readonly number[] {
     left = Math.max(0, left - ready);
   }
   if (!isByTier && left === request.max) feeder.noteShortage(request);
-  // Lets the feeder search for more parked topics. A feed searches only if its queue has room. So `fill` must run after
-  // `feeder.parked` above, which makes room: it removes the topics that are no longer leasable from the queues.
+  // Lets the feeder search for more parked topics. This must follow `feeder.parked` above, which makes room in the
+  // feeds' queues.
   state.undo.afterDecision(() => void feeder.fill(request));
   return left < request.max ? counts : [];
 }

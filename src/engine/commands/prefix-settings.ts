@@ -89,8 +89,7 @@ export async function refreshPrefixes(engine: Engine, log: QueueLogger): Promise
 async function readChangedSlots(engine: Engine, log: QueueLogger): Promise<boolean> {
   const { prefixes } = engine.state;
   const { slots, refreshedVersion: since } = prefixes;
-  // Falls back to a full read in two cases: this is the first refresh, or the last change seen (number `since`) was
-  // rolled back. After a rollback, a different change may get the same number, and would be overlooked.
+  // Falls back to a full read if this is the first refresh, or if the last change that was seen has been rolled back.
   if (since === null || since > slots.changes) return false;
   const [counter] = await engine.store.read('prefix', [PREFIXES_VERSION]);
   const version = counter?.version ?? 0;
@@ -121,9 +120,8 @@ async function readAllSlots(engine: Engine, log: QueueLogger): Promise<void> {
       await applyStored(engine, row, log);
     }
   }
-  // Marks the refresh as complete only if it has seen all changes. Each change adds 1 to the version of its slot, and 1
-  // to `version`. So if the sum of the slots' versions (`changes`) is lower, a changed row has not reached the tables
-  // yet, and the next refresh must read it.
+  // Marks the refresh as complete only if it has seen all changes. If it has seen fewer, a changed row has not reached
+  // the tables yet, and the next refresh must read it.
   if (changes >= version) engine.state.prefixes.refreshedVersion = version;
 }
 

@@ -142,9 +142,8 @@ export class Receipt {
     if (this.#isNew(sequence)) {
       const result = enqueue();
       this.#hasNewEntries = true;
-      // The receipt must be stored if the task was enqueued, deduplicated, or refused as `topic-full`. In the last two
-      // cases, the message id may be free or the topic may have room by the time of a retry. Without a receipt, the
-      // retry would then enqueue the task, instead of repeating the first result.
+      // A task that was enqueued, deduplicated or refused as `topic-full` needs a receipt, so that a retry gets the
+      // same result.
       this.#needsRow ||= result.id !== null || result.code === 'topic-full';
       this.#entries.push([sequence, checksum, outcomeOf(result)]);
       return { result, isRepeat: false };

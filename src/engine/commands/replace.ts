@@ -32,9 +32,7 @@ export function replace(
   const dueAt = dueAfterReplacement(message, known, task, now);
   if (dueAt !== null && expiresAt !== null && dueAt >= expiresAt)
     return ttlTooShort(`/tasks/${index}`, expiresAt - now, dueAt - now);
-  // A full store refuses even a replacement that shrinks the task, because any replacement can need more space. The
-  // task may move to a new row, while its old row stays. And if the call names a producer, the engine must also store a
-  // receipt (see `receipts.ts`).
+  // A full store refuses even a replacement that shrinks the task, because the task may move to an additional row.
   if (isStoreFull) return new QueueError('store-full');
   const [before, after] = [taskBytes(known), taskBytes({ ...task, history: known.history })];
   const others = { tasks: 0, bytes: topic.waitingBytes - before };

@@ -19,9 +19,8 @@ import type { Topic } from '../state/topic.ts';
 import { cancelPurged, deadLetter, move, tierIn } from '../state/transitions.ts';
 
 /**
- * How many retries an ordered topic keeps in their original rows, which preserves their order. The effective limit is
- * the larger of this and `KNOBS.retriesInPlace`. There is a limit because each such retry takes memory (Q10). Retries
- * beyond it move to new rows. That happens only if many tasks were leased before the topic became ordered.
+ * How many retries an ordered topic keeps in their original rows, and so in order (at least `KNOBS.retriesInPlace`).
+ * Each such retry takes memory (Q10), so further retries move to new rows.
  */
 const ORDERED_RETRIES = TIERS * ORDERED_LEASE_TASKS;
 
@@ -122,9 +121,8 @@ function requeue(engine: Engine, row: TaskRow, patch: Partial<TaskRow>, dueAt: n
   const { priority = row.priority } = patch;
   const byWorker = patch.leaseId !== null;
   const isCrowded = retries >= (memory.isTight || !shards.areAllLoaded ? 1 : KNOBS.retriesInPlace);
-  // If the topic has many retries, a retry far beyond the completion cursor moves to a new row. This keeps the topic
-  // quick to load. The loader reads the id ranges that contain open tasks, and a checkpoint stores at most
-  // `KNOBS.openRanges` ranges. To cover many scattered retries, the ranges would have to span many settled tasks too.
+  // If the topic has many retries, a retry far beyond the completion cursor moves to a new row. Retries that are
+  // scattered over a long log would make the topic slow to load.
   const isScattered =
     retries >= KNOBS.openRanges / 2 && row.id - topic.log(row.tier).completionCursor > 2 * KNOBS.retriesInPlace;
   const isLongBackoff = dueAt !== null && dueAt > now + KNOBS.backoffInPlaceMs;

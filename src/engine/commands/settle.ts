@@ -51,9 +51,8 @@ interface Item<K extends Kind = Kind> {
   readonly input: Input<K>;
   readonly token: LeaseToken;
   /**
-   * When the call arrived. A retry's due time is computed from `receivedAt` and `jitter`, so that each rerun of the
-   * command gets the same due time. That matters because a large payload is written before the rerun, under a key that
-   * contains the due time.
+   * When the call arrived. A retry's due time is computed from `receivedAt` and `jitter`, so that it is the same in
+   * each run of the decision. The key of a large payload depends on it.
    */
   readonly receivedAt: number;
   readonly jitter: number;
@@ -100,8 +99,8 @@ export async function settle(engine: Engine, request: SettleRequest): Promise<Se
   }
   await engine.pendingReports.during({ reports: items, receivedAt }, () =>
     settleInSteps(engine, items, results).catch((error: unknown) => {
-      // Gives all leases extra time after a fault of a local store, such as a full disk. Workers cannot extend leases
-      // during the fault. For a remote store, the engine already adds that time after each refused commit.
+      // After a fault of a local store, such as a full disk, gives all leases extra time, because workers could not
+      // extend them. For a remote store, the engine does this itself.
       const isStoreFault = error instanceof StoreUnavailableError || error instanceof OutcomeUnknownError;
       if (!engine.commits.isRemote && isStoreFault && !isUnreadable(error)) engine.leaseGrace.afterOutage();
       return settleApart(engine, items, results, error).finally(() => {
@@ -173,13 +172,8 @@ function rewritesMuch(engine: Engine, items: readonly Item[]): boolean {
 
 /**
  * Answers the reports that are left after `settleInSteps` has failed with `error`.
- *
- * If a row was unreadable, retries the reports in independent groups, and refuses only the groups that fail again.
- * Otherwise one bad row would fail all acks of the call, and finished tasks would run again.
- *
- * If a topic has changed its owner between two steps, refuses the remaining reports with `not-owner`. Throwing would
- * make the cluster repeat the whole call. A report that has already succeeded could then get `lease-lost`, if its task
- * has been leased again.
+ * - If a row was unreadable, retries the reports in separate groups. So one bad row does not fail all acks of the call.
+ * - If a topic has got a new owner, refuses the remaining reports with `not-owner`. So the cluster repeats only those.
  * @throws `error` if no report of the call could be applied. QueueError `outcome-unknown` if a later commit has failed
  */
 async function settleApart(engine: Engine, items: readonly Item[], results: Results, error: unknown): Promise<void> {
@@ -246,8 +240,7 @@ function settleStep(engine: Engine, items: readonly Item[], maxItems: number) {
     isFull ||= state.changedRows.length > at * ROWS_PER_REPORT + KNOBS.stepRows;
     if (isFull) return [];
     const answer = settleOne(engine, item, now);
-    // After a refused report, `keepOrder` may release all later tasks that the same lease call took from the topic.
-    // Once is enough, so `keptInOrder` records the pairs of lease id and topic for which that has happened.
+    // Runs `keepOrder` after a refused report, but only once for each lease id and topic.
     const lease = answer.ok ? null : `${item.token.leaseId}\n${item.token.place.topic}`;
     if (lease !== null && !keptInOrder.has(lease) && keepOrder(engine, sorted, at, now)) keptInOrder.add(lease);
     return answer;
@@ -340,9 +333,7 @@ function settleOne(engine: Engine, item: Item, now: number): SettleItem {
  * Whether a report on an ended lease has already taken effect, such as a second ack for a `done` task. Such a report
  * succeeds, so a worker can safely repeat it.
  *
- * The server may have released the task itself (`releaseFollowers`). A plain nack or release then counts as applied.
- * But a report that asks for more (`payload`, `priority`, `delayMs` or `dead`) fails, because the server has made no
- * such change.
+ * If the server has released the task itself (`releaseFollowers`), a report that asks for a further change fails.
  */
 function isApplied({ kind, input }: Item, row: TaskRow): boolean {
   if (row.status === 'done') return kind === 'ack';

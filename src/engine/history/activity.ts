@@ -147,9 +147,8 @@ export class Activity {
 
   #intervalAt(time: number): Interval {
     const last = this.#intervals.at(-1);
-    // If `recentEvents` has already reported the interval of `time`, counts the event at `#reportedUntil` instead. That
-    // happens after a slow call, for example. But if `time` lies `KEPT_MS` or more before `#reportedUntil`, the clock
-    // was set back, and the event keeps its own time.
+    // An event must not join an interval that was already reported, so a late event counts at `#reportedUntil`. A very
+    // old time means that the clock was set back, and is kept.
     const now = time > this.#reportedUntil - KEPT_MS ? Math.max(time, this.#reportedUntil) : time;
     if (last !== undefined && now < last.at + INTERVAL_MS && now > last.at - KEPT_MS) return last;
     const next: Interval = {

@@ -18,10 +18,9 @@ export const HEARTBEAT_MS = 300_000;
 export const TREND_MS = 7_200_000;
 
 /**
- * A chart shows `steps` time intervals of `stepMs` each. Its ring also keeps the rows for a further `olderMs` before
- * the chart's first interval. `olderMs` has up to two parts:
- * - `HEARTBEAT_MS`: most idle intervals have no row, so a chart's first interval may need the counts of an earlier row.
- * - `TREND_MS`: a trend compares the last two hours with the same hours yesterday, which began 26 hours ago.
+ * A chart shows `steps` time intervals of `stepMs` each. The store keeps its rows for `olderMs` longer:
+ * - `HEARTBEAT_MS`, because most idle intervals have no row, and take their counts from an earlier one.
+ * - `TREND_MS` for `1d`, because a trend compares the last two hours with the same hours yesterday.
  */
 export const RINGS: Readonly<Record<HistorySpan, Readonly<Record<'stepMs' | 'steps' | 'olderMs', number>>>> = {
   '5m': { stepMs: INTERVAL_MS, steps: 30, olderMs: HEARTBEAT_MS },

@@ -41,9 +41,8 @@ export function slowdownsOf(latest: Comparison, longer: Comparison): readonly Sl
         const above = (ms: number): number => Math.max(least.factor * ms, ms + least.ms);
         const slowMs = above(before.ms);
         const isSlow = Math.min(now.atLeast, estimate(latest.recent[name], rank)?.atMost ?? 0) >= slowMs;
-        // Reports the slowdown only if one of two tests rules out chance: today's confidence interval lies well above
-        // yesterday's, or the z-test is significant. The first test alone would miss slowdowns, because one outlier
-        // yesterday can make `before.atMost` huge.
+        // Reports the slowdown only if it is not chance: today's confidence interval lies well above yesterday's, or
+        // the z-test is significant. The z-test also works if yesterday had an outlier.
         if (isSlow && (now.atLeast >= above(before.atMost) || zScore(recent[name], yesterday[name], slowMs) >= Z_SCORE))
           return { measure, percentile: rank, recentMs: now.ms, yesterdayMs: before.ms };
       }

@@ -141,10 +141,7 @@ export class Loader {
   /** The reads in flight, by topic name or log. */
   readonly #reads = new Map<string | Log, Promise<void>>();
   readonly #window: TransferWindow;
-  /**
-   * Limits how many reads the loads of topics have in flight at a remote store, because each read takes about 6 KB.
-   * `budget` does not cover that memory, because a call that loads little reserves nothing in `budget`.
-   */
+  /** Limits the reads in flight while topics load from a remote store, because each read takes about 6 KB of memory. */
   readonly #batchReads: InFlightLimit;
   readonly budget = new ReadBudget();
   readonly slowLoads: SlowLoads;
@@ -158,10 +155,9 @@ export class Loader {
 
   /**
    * Selects which requests of a cache miss to load now. The others follow when the decision runs and misses again.
-   * A request is *slow* if its topic is already loading in the background (`slow-loads.ts`).
-   * - If no request is slow: all requests.
-   * - If some are slow, and a request that is not slow asks for a topic: all requests except the slow ones.
-   * - Otherwise: only the slow ones, so that the call reserves no memory for other rows during its long wait.
+   *
+   * If some topics are loading in the background (`slow-loads.ts`), the call first loads its other topics. Then it
+   * waits for the slow ones, without holding memory for other rows.
    */
   nextRequests(requests: readonly LoadRequest[]): readonly LoadRequest[] {
     const slow = requests.filter((request) => this.awaitsSlowLoad(request));
@@ -232,10 +228,7 @@ export class Loader {
 
   /**
    * Returns one page of keys of a topic's delayed tasks, as many as one step handles. `next` is the start of the
-   * following page, or null at the end.
-   *
-   * It also caches the rows, unless they are large. Many topics may read a page at once, and their large rows would
-   * evict each other before they are used. So the step that handles the keys loads large rows, within the read budget.
+   * following page, or null at the end. It also caches the rows, unless they are large.
    */
   async readDelayedKeys(log: Log, from: KeyOf<'delayed'>) {
     const { store, state, steps } = this.#context;
@@ -273,11 +266,8 @@ export class Loader {
   }
 
   /**
-   * Whether a request waits for a read or write that another call has started. Thousands of calls may wait for the same
-   * one, so `load` may yield the event loop afterwards.
-   *
-   * While no tenant is active, this method returns true only for a slow load. The reason: the caller might be a
-   * publisher that embeds the queue in its own process, and yielding could reorder that publisher's calls.
+   * Whether a request waits for a read or write that another call has started. If so, `load` may yield the event loop
+   * afterwards. While no tenant is active, only slow loads count, because yielding can reorder a publisher's calls.
    */
   #isShared(request: LoadRequest): boolean {
     if (this.awaitsSlowLoad(request)) return true;
@@ -394,13 +384,11 @@ export class Loader {
   }
 
   /**
-   * Runs `read`, and passes the result to `adopt`, which puts it into memory. A cache pin keeps rows that change during
-   * the read from being evicted, so that the older result cannot take their place. Skips `adopt` in two cases:
-   * - This server has handed over shards during the read, so the new owner may have changed the rows.
-   * - The cache has ended the pin early (`Pin.isBroken`).
-   * @param keys the keys of the rows, or of their topics. This method first checks that the server still owns them: a
-   *   shard may have moved during the caller's last `await`. A row cached then would be stale when the shard returns
-   * @throws QueueError `not-owner`
+   * Runs `read`, and passes the result to `adopt`, which puts it into memory. Skips `adopt` if the result may be stale:
+   * - This server has handed over shards during the read.
+   * - The cache may have evicted a newer version during the read (`Pin.isBroken`).
+   * @param keys the keys of the rows, or of their topics
+   * @throws QueueError `not-owner` if this server no longer owns one of the keys
    */
   async #read<T>(
     table: Table,
@@ -431,8 +419,7 @@ export class Loader {
   }
 
   /**
-   * Runs the read of one page of tasks. On a remote store, it is the same as `#transfer`. A local store blocks the
-   * event loop while it reads, and thousands of logs can begin their reads together. So if the loop has been blocked
+   * Runs the read of one page of tasks. A read of a local store blocks the event loop. So if the loop has been blocked
    * for too long, the read first waits for a turn in the step scheduler (Q10).
    */
   #readPage<T>(topic: string, bytes: number, read: () => Promise<T>): Promise<T> {
@@ -573,9 +560,8 @@ export class Loader {
   }
 
   /**
-   * Reads the prefix rows of topics, without making the prefixes resident. A resident prefix is evicted only together
-   * with its last topic. So if this method made a prefix resident, and its topics then failed to load, the prefix would
-   * stay in memory for ever.
+   * Reads the prefix rows of topics. It does not make the prefixes resident, because they would never be evicted if
+   * their topics then failed to load.
    * @returns a lookup for the row of a prefix that is not resident. It returns null if there is no such row
    */
   async #readPrefixes(names: readonly string[]): Promise<RowOfPrefix> {
@@ -590,8 +576,7 @@ export class Loader {
     }
     const rows = absent.size === 0 ? [] : await this.#readInSteps([...absent.values()]);
     const stored = new Map(rows.filter((row) => row !== null).map((row) => [idOf(row), row]));
-    // The object in `resident` is up to date even if its prefix was evicted during the read. Callers run this method
-    // inside `#read`, whose cache pin prevents the eviction of any prefix that changes during the read.
+    // An object in `resident` stays up to date: the caller's cache pin keeps a changed prefix from being evicted.
     return (key) => {
       const prefix = resident.get(idOf(key));
       if (prefix === undefined) return stored.get(idOf(key)) ?? null;
@@ -612,9 +597,8 @@ export class Loader {
   }
 
   /**
-   * Waits until the step scheduler lets a load run its next step. The scheduler queues steps by the prefixes of their
-   * names, so the leading slash puts loads into a queue of their own. A load should not wait behind its tenant's other
-   * steps, because it may hold a cache pin, which blocks eviction.
+   * Waits until the step scheduler lets a load run its next step. The leading slash gives loads a queue of their own,
+   * because a waiting load may hold a cache pin, which blocks eviction.
    */
   #turn(topicOrPrefix: string): Promise<void> {
     return this.#context.steps.turn(`/${topicOrPrefix}`);

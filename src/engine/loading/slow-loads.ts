@@ -51,8 +51,8 @@ export class SlowLoads {
     const end = (failure: Error | null): void => {
       cancelTimer();
       slowLoad.hasEnded = true;
-      // If a load finds damage after `KNOBS.slowLoadMs`, it stays in `#loads`, so that later callers get its error at
-      // once. Otherwise a service would start a new load each time, stop waiting too early, and never see the damage.
+      // Keeps a slow load that has found damage, so that later callers get its error at once. Services wait only
+      // briefly, so they would otherwise never see the damage.
       if (failure instanceof StoreDamagedError && isOverdue) return;
       this.#loads.delete(topic);
       if (failure !== null && isOverdue) this.#context.onSlowLoadFailed(new TopicsUnavailableError([topic], failure));

@@ -17,8 +17,7 @@ export class TopicsUnavailableError extends PartitionUnavailableError {
 
 /**
  * Names topics that are still loading, so that the caller can go on without them (`slow-loads.ts`). The caller must use
- * each topic as soon as its promise in `loads` resolves. Otherwise the cache could evict the topic before each retry,
- * and the caller would never get it.
+ * each topic as soon as its promise in `loads` resolves, before the cache evicts it again.
  */
 export class TopicsLoadingError extends TopicsUnavailableError {
   /** The load of each topic. It resolves to whether the topic has become resident, and never rejects. */

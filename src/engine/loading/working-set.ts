@@ -87,13 +87,10 @@ export class WorkingSet {
   }
 
   /**
-   * Releases the call's memory reservation before a long wait, so that other calls can use the memory. The long waits:
-   * - A slow load of a topic (`slow-loads.ts`).
-   * - Another call's write of large content. During its own write, a call keeps the reservation, because that write
-   *   holds the loaded rows in memory.
+   * Releases the call's memory reservation before a long wait, so that other calls can use the memory. Long waits are
+   * those for a slow load of a topic (`slow-loads.ts`), and for another call's write of large content.
    *
-   * If the call may be repeating a slow load, it keeps the reservation during that load. Otherwise the call could loop
-   * for ever: it releases the memory to load the topic, and the topic is evicted while the call waits for memory again.
+   * A call that may be repeating a slow load keeps its reservation, so that it finishes this time.
    */
   #releaseBeforeLongWait(requests: readonly LoadRequest[]): void {
     const isSlow = requests.some((request) => this.#loader.awaitsSlowLoad(request));

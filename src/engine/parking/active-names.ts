@@ -55,9 +55,8 @@ export async function* activeEntries(
 }
 
 /**
- * Reads one page of the given lanes of the active index. It skips the lanes that the shard has never used. If the shard
- * begins to use another of the given lanes during the read, it reads the page again with that lane too. Otherwise the
- * page would lack a topic that has just moved to that lane.
+ * Reads one page of the given lanes of the active index, skipping the lanes that the shard has never used. If a topic
+ * moves into a skipped lane during the read, reads the page again.
  */
 async function readUsedLanes(
   { store, state }: ParkingContext,

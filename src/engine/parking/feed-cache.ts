@@ -58,10 +58,7 @@ interface Entry extends Linked<Entry> {
   size: number;
   /** When the feed was last used, as a value of `#uses`. */
   usedAt: number;
-  /**
-   * The pin that a lease call has put on this feed (`FeedCache.pin`). While `isActive`, eviction takes the feed last.
-   * The call holds only this object and not the feeds, so an evicted feed can be garbage-collected during the call.
-   */
+  /** Active while a lease call uses this feed (`FeedCache.pin`). A pinned feed is evicted last. */
   pin: { isActive: boolean } | null;
   isPausing: boolean;
 }
@@ -109,11 +106,9 @@ export class FeedCache {
   }
 
   /**
-   * Returns the feeds whose prefix matches a topic. Each change of the topic may have to update all of them. So if more
-   * than `KNOBS.feedsPerTopic` feeds match, this method first removes the surplus (Q10):
-   * - It evicts a surplus feed that is not reading the index.
-   * - It only *detaches* a surplus feed with a running or queued read, because lease calls need the result. That feed
-   *   stays cached, but this method omits it until the read ends.
+   * Returns the feeds whose prefix matches a topic. Each change of the topic must update them all, so their number is
+   * limited to `KNOBS.feedsPerTopic` (Q10). A surplus feed is evicted. If it is reading the index, it is only
+   * *detached*: left out of the result until the read ends.
    */
   of(topic: string): readonly Feed[] {
     const feeds = [...this.#byPrefix.of(topic)];
@@ -292,9 +287,8 @@ export class FeedCache {
   }
 
   /**
-   * Returns those `feeds` that the method `of` may evict, in eviction order. The next is always the least recently used
-   * feed of the API key that has the most feeds left. The result omits each key's `TIERS` most recently used feeds,
-   * because a lease call by priority needs one feed for each tier.
+   * Sorts feeds for eviction. The API key with the most feeds comes first, with its least recently used feed. Omits
+   * each key's `TIERS` most recently used feeds, because a lease call by priority needs one feed for each tier.
    */
   #surplusOf(feeds: readonly Feed[]): readonly Entry[] {
     const newestFirst = feeds.map((feed) => this.#entries.get(feed)!).sort((a, b) => b.usedAt - a.usedAt);

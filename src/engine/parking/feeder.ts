@@ -56,9 +56,8 @@ export class Feeder {
   });
   #turns = 0;
   /**
-   * The feeds that are reading the index, or pausing after a read. `strandedWaiter` checks them. Each read adds its own
-   * wrapper object, because a feed can be in the set twice: its next read can begin before the previous entry is
-   * removed.
+   * The feeds that are reading the index, or pausing after a read. Each read has its own entry, because the next read
+   * can begin before the previous entry is removed.
    */
   readonly #searches = new Set<{ readonly feed: Feed }>();
   readonly retryTimer: TimerQueue<'all'>;
@@ -145,13 +144,12 @@ export class Feeder {
     const feeds = shards.areAllLoaded ? [] : this.#feedsOfTiers(selection);
     if (feeds.length === 0) return named.length === 0 ? ready : [...ready, ...named].sort(byLastLease).slice(0, count);
     const inLine = this.#frontOfLines(feeds, selection, count);
-    // A counter of calls decides whether parked or ready topics come first. Calls that only prefetch have their own
-    // counter. With one counter, a worker that alternates between normal and prefetching calls would get the same order
-    // in every normal call.
+    // Parked and ready topics take turns at coming first, by a counter of calls. Calls that only prefetch have their
+    // own counter, so that they cannot take all turns of one kind.
     const kind = isPrefetchOnly(selection) ? 'ahead' : '';
     const name = [kind, ...feeds.map((feed) => feed.name), ...(selection.names ?? [])].join('\n');
-    // A new counter starts at random. A worker may get a new counter with each call, because its topics change or other
-    // calls evict its counter. With a fixed start, that worker would always get the same order.
+    // A new counter starts at random. Otherwise a worker that asks for different topics in each call would always get
+    // the same order.
     const call = this.#calls.get(name) ?? Math.floor(env.random() * 4);
     this.#calls.set(name, call);
     state.undo.afterDecision(() => this.#calls.set(name, call + 1));
@@ -227,15 +225,9 @@ export class Feeder {
 
   /**
    * Decides whether to unpark a leasable topic at once, before a feed reaches it. The topic would overtake other parked
-   * topics, which is acceptable only if workers lack tasks or few topics are parked. So at least one feed that matches
-   * the topic must meet one of these conditions:
-   * - The feed's lease calls have found too few ready topics (`Feed.room`).
-   * - The feed's last index read has found no leasable topic.
-   * - The feed's previous and current scans of the shard have both found few parked topics (`Feed.isOneOfFew`).
-   * - The feed has found all its parked topics in the shard.
+   * topics. That is acceptable only if one of the topic's feeds lacks work, or knows that few topics are parked.
    *
-   * Before that check, the topic returns to each feed's queue that it has left with unused turns (`Feed.rejoin`). The
-   * check ignores those feeds.
+   * A topic with unused turns first returns to the queue of the feed that it has left (`Feed.rejoin`).
    */
   admits(topic: Topic): boolean {
     const feeds = this.#feedsMissing(topic).filter((feed) => !feed.rejoin(topic));
@@ -248,10 +240,8 @@ export class Feeder {
   }
 
   /**
-   * Unparks a topic that gets a new task, if it has few ready tasks or changes often. Call it inside the decision.
-   *
-   * An enqueue loads its topic. If that topic already has a ready task, even a single one, it normally stays parked
-   * after the load. Without this method, the new tasks would then wait until a feed reaches the topic.
+   * Unparks a topic that gets a new task, if it has few ready tasks or changes often. So the new task need not wait
+   * until a feed reaches the topic. Call it inside the decision.
    */
   onEnqueued(topic: Topic): void {
     const { state, scheduler } = this.#engine;
@@ -273,8 +263,7 @@ export class Feeder {
     const { scheduler } = this.#engine;
     if (!scheduler.isLeasable(topic, null)) return;
     for (const feed of this.#feedsMissing(topic)) feed.invalidate(topic.shard, topic.name);
-    // Wakes all calls that wait for the topic, not just one. A woken call may lease from another topic instead, and the
-    // scheduler cannot pass the wake-up on for a topic that is no longer resident.
+    // Wakes all calls that wait for the topic, not just one, because a woken call may lease from another topic instead.
     scheduler.waiters.offer(topic, Number.POSITIVE_INFINITY);
   }
 
@@ -302,18 +291,13 @@ export class Feeder {
     const [waiter] = scheduler.waiters.of(topic, 1 << lane);
     if (waiter === undefined) return null;
     const isSearched = this.#searches.values().some(({ feed }) => topic.startsWith(feed.prefix));
-    // A running search will wake the calls that wait for its prefix. So during a search, only a call that names the
-    // topic is stranded. `waiters.of` lists such calls first, so checking the first waiter is enough.
+    // A running search will wake the calls that wait for its prefix, but not a call that lists the topic by name.
     return !isSearched || waiter.request.names?.includes(topic) ? waiter : null;
   }
 
   /**
-   * Empties the queues of a request's feeds. Each feed then resumes its scan of each shard from the position that the
-   * table `round` stores (`round-positions.ts`).
-   *
-   * Call it when a lease call fails to read that table. Leasing from a queued topic updates the feed's row there, so
-   * lease calls would keep failing while the topic stays queued. A resuming feed reads its row first, and so queues no
-   * topics of a shard whose row is unreadable.
+   * Empties the queues of a request's feeds, and restarts their scans from the stored positions (`round-positions.ts`).
+   * Call it when a lease call fails to read such a position. The feeds then skip that shard, and later calls succeed.
    */
   resume(request: Request): void {
     const { scheduler, shards } = this.#engine;
@@ -420,9 +404,7 @@ export class Feeder {
   async #afterStep(feed: Feed, topics: number): Promise<void> {
     const { env, scheduler, topicScan } = this.#engine;
     if (feed.isComplete || this.#feeds.isPausing(feed)) return;
-    // If no lease call waits, the feed continues only to read ahead. That needs an empty queue, and not too many
-    // pausing feeds (`READ_AHEAD_SHARE`). Without that limit, pausing feeds could pile up until `checkRoom` refuses
-    // calls (Q10).
+    // If no lease call waits, the feed only reads ahead, and only while few feeds are pausing (Q10).
     const mayReadAhead = feed.line.size === 0 && this.#feeds.pausing < KNOBS.selections * READ_AHEAD_SHARE;
     if (!mayReadAhead && !scheduler.waiters.askFor(feed.prefix)) return;
     await this.#feeds.whilePausing(feed, topicScan.pause(feed.prefix));
@@ -436,8 +418,7 @@ export class Feeder {
    * Wakes the lease calls that wait for a feed, after the feed has queued the topic `found`. Wakes one call first, and
    * the others only if the feed has begun no new index read within `KNOBS.wokenCallMs`.
    *
-   * It wakes a call even if calls that use other feeds have emptied `found` meanwhile. Otherwise this feed would stall,
-   * because only a call that uses it removes the empty topic from the queue and starts the next read.
+   * It wakes a call even if `found` is empty by now, because only a call makes the feed search on.
    */
   async #wakeCallsOf(feed: Feed, found: string): Promise<void> {
     const { env, scheduler } = this.#engine;

@@ -24,9 +24,8 @@ import type { TimerReader } from './timer-reader.ts';
 const NEVER = Number.POSITIVE_INFINITY;
 
 /**
- * `mayEvict` keeps a topic resident if a task expires within this time, multiplied by the ready tasks of its log. For
- * 1,000 ready tasks, that is 10 s. The reason: eviction drops `Log.expiries`. To find the expiring task, the task
- * expirer would then have to read all ready tasks again.
+ * A topic stays resident if one of its tasks expires soon, because finding that task after a reload means reading all
+ * ready tasks. *Soon* is this time for each ready task: 10 s for 1,000 tasks.
  */
 const EXPIRY_MS_PER_TASK = 10;
 
@@ -140,9 +139,8 @@ export class IndexEntries {
       (log.timerAt ?? NEVER) <= nextTick(Math.max(now, this.#dueAt(log, now, true)) + 1) &&
       log.lane === laneOf(log, topic.settings.ordered);
     if (topic.logs.every(isSound) && !timerReader.hasReached(topic)) return 'yes';
-    // The topic can be shed only after a correction of its index entries, which moves an overdue timer to
-    // `nextTick(now)`. If the timer reader has already passed that time, the reader would miss the timer, and would not
-    // load the topic again. In that case, the verdict is 'no'.
+    // Correcting the index entries moves an overdue timer to `nextTick(now)`. That helps only if the timer reader has
+    // not passed that time yet.
     return this.#correctIf(mayWrite && !timerReader.hasReached(topic, nextTick(now)), topic);
   }
 
@@ -182,9 +180,8 @@ export class IndexEntries {
   }
 
   /**
-   * Replaces future times in a checkpoint with `now`. A clock that was ahead leaves such times behind. Each load of the
-   * topic treats a future time as the time of that load. So without this correction in the store, each load would
-   * restart the rate limit or the retention period that counts from that time.
+   * Replaces future times in a checkpoint with `now`. A clock that was ahead leaves such times behind. If they stayed
+   * in the store, each load of the topic would restart its rate limit and its retention period.
    */
   #clampTimes(log: Log, now: number): void {
     const { state } = this.#engine;

@@ -37,9 +37,8 @@ const NEWCOMER_SHARE = 0.1;
 const FEW_SHARE = 1 / 32;
 
 /**
- * The initial `Feed.servedAt`. The feed with the lowest `servedAt` is served first. A feed that resumes from a stored
- * position gets `LONG_AGO + storedAt`, which is still negative. So such feeds are served in the order of their
- * `storedAt`, and before all feeds that have had a turn on this server.
+ * The initial `Feed.servedAt`, so that a new feed is served before those that have had a turn. A feed that resumes from
+ * a stored position gets `LONG_AGO + storedAt`, which keeps the order from before the restart.
  */
 const LONG_AGO = Number.MIN_SAFE_INTEGER;
 
@@ -158,8 +157,7 @@ export class Feed {
 
   /**
    * Whether the previous and the running round have both found few parked topics (`FEW_SHARE`) in this topic's shard.
-   * If so, the feeder unparks the topic, to save rounds. A parked topic needs another round whenever it has used its
-   * turns, and each round loads all topics in its scope again, even those that cannot be leased.
+   * If so, the feeder unparks the topic, because scanning the index for so few topics is wasteful.
    */
   isOneOfFew({ name, shard }: Topic): boolean {
     const round = this.#rounds.get(shard);
@@ -191,8 +189,7 @@ export class Feed {
     const [found, missing]: [Topic[], { topic: string }[]] = [[], []];
     const unusableBefore = search.unusable;
     for (const name of this.line.keys()) {
-      // Loads one extra topic for each queued topic that was of no use: no longer leasable, or unusable for this call.
-      // So the reads grow during a long run of such topics, and a few reads get past the run.
+      // Reads further ahead the more unusable topics the call has met, so that a few reads get past a long run of them.
       const readAhead = Math.min(search.readAhead, this.#staleRun + search.unusable - unusableBefore);
       if (found.length + Math.max(0, missing.length - readAhead) >= search.share) break;
       const topic = state.topics.get(name);
@@ -306,9 +303,8 @@ export class Feed {
     const { earlier = [], skipped = [] } = Object.groupBy(entries, (entry) =>
       this.#skips(round, entry) ? 'skipped' : 'earlier',
     );
-    // `later` holds the topics that this round skips as too new, and that are still parked. The next round will find
-    // them, but it may be minutes away, and workers could idle until then. So if the feed's queue is empty, this step
-    // loads up to `room` of these topics now (`admitted`), and unparks the leasable ones.
+    // The round skips new topics, and the next round may be minutes away. So if the feed's queue is empty, this step
+    // unparks some of the skipped topics now, to keep the workers busy.
     const later = skipped.filter(({ topic }) => !unparked.has(topic));
     for (const { topic } of later) noteMissed(round, topic);
     const mayBeLeasable = (name: string) =>
@@ -320,8 +316,8 @@ export class Feed {
       if (this.#rounds.get(shard) !== round) return;
       const leasable = topics.filter((topic) => scheduler.isLeasable(topic, this.tiers));
       const found = leasable.filter(({ name }) => !admitted.has(name));
-      // The feeder stops searching as soon as the queue has a topic. A newcomer may have no tasks left, so it must not
-      // be the only topic there. Newcomers therefore join the queue only together with a topic that is leasable.
+      // Adds newcomers only together with a leasable topic. A newcomer may be empty by now, and the search stops as
+      // soon as the queue has any topic.
       if (found.length > 0 && this.#newcomerRoom > 0) this.#addNewcomers();
       for (const topic of leasable) {
         if (admitted.has(topic.name)) scheduler.admit(topic);
@@ -336,8 +332,8 @@ export class Feed {
       this.#advance(round, next);
     };
     const decide = (topics: readonly Topic[]): void => {
-      // Stores the scan's position every few steps while the feed finds nothing, so that a restarted server need not
-      // scan that range again. `countTurns` stores the position too, but only when a queued topic gets a turn.
+      // While the feed finds nothing, stores the scan's position every few steps. So a restarted server need not scan
+      // that range again.
       const isLongStretch =
         this.line.size === 0 && this.emptySteps % KNOBS.stepsPerPosition === KNOBS.stepsPerPosition - 1;
       if (isLongStretch && engine.owns('round', { shard })) this.#storePosition(shard, round.from, round.startedAt);

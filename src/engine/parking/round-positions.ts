@@ -26,9 +26,8 @@ export function storePosition(state: State, position: Position): void {
 }
 
 /**
- * Returns the key of the row for a feed's position. Within the feed's set of rows, it picks the row that the feed
- * already has, or else a free row, or else the least recently written row. The search can stop at the first free row,
- * because a set fills in slot order, and its rows are never deleted.
+ * Returns the key of the row that stores a feed's position. A hash selects a small set of rows, as in a set-associative
+ * cache. The feed gets its own row of that set, or else the first free one, or else the oldest.
  */
 function slotOf(state: State, shard: number, selection: string): KeyOf<'round'> {
   const first = bucketOf(selection, KNOBS.roundSets) * KNOBS.roundsPerSet;

@@ -33,8 +33,8 @@ export class Shards {
   readonly served = new Set<number>();
   readonly loaded = new Set<number>();
   /**
-   * The shards that `#warmUp` is loading. Each value is the array that was passed to `#warmUp`, and serves as the id of
-   * that run. Runs need an id, because a shard may leave and return while its old warm-up is still running.
+   * The shards that `#warmUp` is loading. The value identifies the run, because a shard may leave and return while an
+   * old run goes on.
    */
   readonly #warming = new Map<number, readonly number[]>();
   /**

@@ -23,9 +23,8 @@ export async function deleteSurplus(
   if (!engine.commits.isRemote) return;
   const logs = entries.flatMap(({ topic: name, listedAt }) => {
     const topic = engine.state.topics.get(name);
-    // Skips entries that need no deletion, or may need none:
-    // - `listedAt` is 0. The store reports an already deleted entry in this way if it is the last of a full page.
-    // - A commit has changed the topic since its load. That commit may have deleted the entry.
+    // Skips an entry that is already deleted (`listedAt` is 0), or that a commit may have deleted since the topic's
+    // load.
     if (listedAt === 0 || topic?.commits !== 0) return [];
     const isListed = topic.logs.some(({ lane }) => lane !== null && lanes & (1 << lane));
     return isListed ? [] : topic.logs.map(({ tier }) => ({ topic: name, tier }));

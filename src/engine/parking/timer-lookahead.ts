@@ -103,9 +103,8 @@ export class TimerLookahead {
   }
 
   /**
-   * Loads the next topics of `#sample`, shared fairly between tenants. At most `KNOBS.lookaheadTopics` of the loaded
-   * topics may be `busy` at once: still loading, or waiting for a service. Without that limit, busy topics could fill
-   * the memory, because they are evicted last.
+   * Loads the next topics of `#sample`, shared fairly between tenants. To bound their memory, at most
+   * `KNOBS.lookaheadTopics` of them may be loading or waiting for a service at once.
    * @returns whether it has loaded any
    */
   async #loadSome(): Promise<boolean> {

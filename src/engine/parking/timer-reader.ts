@@ -22,9 +22,8 @@ import type { ParkingContext } from './parking-context.ts';
 import { loadDueTopics } from './with-topics.ts';
 
 /**
- * The pause before the reader retries a timer whose topic failed to load. The pause is `share` of the timer's age, so
- * 10 s for a timer that was due 100 s ago. An older timer waits longer because its retry costs more: the reader rereads
- * all due timers after it.
+ * The pause before the reader retries a timer whose topic failed to load. The pause is `share` of the timer's age: 10 s
+ * for a timer that was due 100 s ago. Older timers wait longer, because a retry rereads all later due timers.
  */
 const RETURN = { leastMs: 1_000, share: 0.1, mostMs: 60_000 };
 
@@ -46,10 +45,7 @@ interface ShardTimers {
   readonly enteredAt: number;
   /** The first timer that was not read yet. */
   position: TimerEntry;
-  /**
-   * Like `position`, but `reached` advances as soon as a step begins to read a page. `position` advances only at the
-   * end of the step, after the step has waited for the page's topics to load.
-   */
+  /** How far the running step may have read. `position` catches up at the end of the step. */
   reached: TimerEntry;
   /** The time of the first timer whose topic could not be loaded. Infinity: there is none. */
   skippedAt: number;
@@ -291,11 +287,8 @@ export class TimerReader {
   }
 
   /**
-   * Stores the position from which the next owner reads the timer index after a crash. The position is a time
-   * (`timersFrom`) and a topic name, because millions of timers can have the same time.
-   *
-   * `timersFrom` must not pass a fired timer that is still in the index, or the next owner would miss that timer. To
-   * let `timersFrom` advance, `indexEntries` replaces such timers once they are `KNOBS.timerRenewalMs` old.
+   * Stores the position from which the next owner reads the timer index after a crash. The position is a time and a
+   * topic name, because millions of timers can have the same time. It never passes a timer that is still in the index.
    */
   async #storePosition(shard: number, timers: ShardTimers): Promise<void> {
     const { state, env, commits, indexEntries } = this.#engine;

@@ -180,8 +180,7 @@ const needsLarge = (page: Page, task: AnyTask, now: number): boolean =>
 const sizeOf = (task: AnyTask): number => taskBytes(task) + contentBytes(task.progress) + contentBytes(task.result);
 
 /**
- * Cuts `rows` off, so that the page does not load too many large values at once. Sums the sizes of the tasks for which
- * `needsLarge` is true, and cuts after the task with which the sum reaches `ANSWER_BYTES`. Also adds to
+ * Returns the first `rows`, up to the one with which the large values to load reach `ANSWER_BYTES`. Also adds to
  * `page.readBytes`.
  */
 function firstBytes(page: Page, rows: readonly AnyTask[], now: number): readonly AnyTask[] {

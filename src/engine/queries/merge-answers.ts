@@ -72,8 +72,8 @@ export function mergeSums(answers: readonly Omit<TopTopics, 'topics'>[]): Omit<T
       ...anyOf(both, ['isLowerBound']),
     });
   }
-  // A server's answer is partial if it is based on a sample, or was cut off at `PREFIXES`. That server may have topics
-  // under a prefix that its answer does not list. So the loop marks the sums of such a prefix as a lower bound.
+  // A sampled or truncated answer may omit a prefix in which its server has topics. The sums of such a prefix are only
+  // a lower bound.
   const partial = answers.filter((answer) => answer.isSampled || answer.prefixes.length >= PREFIXES);
   for (const [prefix, child] of prefixes)
     if (partial.some((answer) => answer.prefixes.every((one) => one.prefix !== prefix)))

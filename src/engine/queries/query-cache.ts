@@ -34,9 +34,8 @@ interface Entry {
  * Caches the results of scans over very many topics. Callers with the same query share one scan. The scans of one
  * tenant run one after the other, so a tenant with many queries delays only its own answers.
  *
- * A cached result can refer to `Topic` objects. It keeps them in the heap even after their eviction, when the memory
- * budget no longer counts them. So the cache adds up the size of these evicted topics, and drops all results when the
- * sum exceeds `KNOBS.cachedResultBytes` (Q10).
+ * A cached result can keep evicted topics in the heap. So the cache drops all results when such topics take more than
+ * `KNOBS.cachedResultBytes` (Q10).
  */
 export class QueryCache {
   readonly #monotonic: () => number;

@@ -80,8 +80,8 @@ export async function sampleRange(engine: Engine, begin: string, visit: (topic: 
   const others = isWhole ? [] : await Promise.all([namesOfChildren(engine, begin), lastFailed(engine, begin)]);
   const all = [...new Set([...names, ...others.flat()])];
   const loaded = await withTopics(engine, all, (topics) => topics.filter(({ isIdle }) => !isIdle));
-  // Visits both the resident topics and those in `loaded`, each once and in the order of their names. `topicScan` alone
-  // would miss a topic of `loaded` that is evicted before the scan reaches it.
+  // Merges the topics in `loaded` with the resident ones, in name order. Some of `loaded` may be evicted during the
+  // scan.
   loaded.sort((a, b) => (a.name < b.name ? 1 : -1));
   await engine.topicScan.each((topic) => {
     while (loaded.length > 0 && loaded.at(-1)!.name <= topic.name) {

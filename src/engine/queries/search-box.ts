@@ -156,8 +156,7 @@ async function locateId({ store, loader }: Engine, topics: readonly Topic[], tex
   // Removes duplicates, because a task can have a row under both its message id and its uid.
   const pointedTo = [...new Set(topicNamesOf(await store.read('message', keys)))];
   if (id === null || !('place' in id)) return pointedTo;
-  // This form of task id also says where the task was enqueued (`place`), so the code below reads that row in each
-  // topic. The table `message` alone is not enough, because it may have no row for a task that has never moved.
+  // This form of task id says where the task was enqueued, so the search reads that row in each topic.
   const { uid, place } = id;
   const atPlace = async (topic: Topic): Promise<readonly string[]> => {
     if ('dueAt' in place)

@@ -40,8 +40,7 @@ export async function describeFirst(
   limit: number,
   only: readonly string[] | null,
 ): Promise<readonly RankedTopic[]> {
-  // For `oldest`, keeps all ranked topics here, and applies `limit` only after reading their exact waits. The ranking
-  // used estimates that can be too high, so even its last topic may turn out to have waited longest.
+  // For `oldest`, the ranking used estimated waits. So `limit` applies only after the exact waits are read.
   const topics = sort === 'oldest' ? first[sort] : first[sort].slice(0, limit);
   const described = topics.map((topic) => describe(engine, topic));
   const waits = await longestWaits(engine, topics);

@@ -69,9 +69,8 @@ export async function readSums({ state, store, owns }: Engine, name: string): Pr
   const keys = prefixes.in(name).filter((key) => owns('prefixCount', key));
   const resident = keys.map((key) => prefixes.find(key));
   const absent = keys.filter((_, index) => resident[index] === undefined);
-  // Reads the rows of the prefixes that are not in memory, and pins the cache meanwhile. Without the pin, another call
-  // could load and change such a prefix, and the cache could evict it again. `rowOf` would then fall back to the
-  // outdated row in `stored`.
+  // The cache pin keeps a prefix in memory if another call changes it during the read. If the pin breaks, the answer
+  // may have outdated counts.
   const stored = absent.length === 0 ? [] : await store.read('prefixCount', absent).finally(residents.cache.pin().end);
   // If a prefix was evicted during the read, its old object in `resident` still has the latest sums.
   const rowOf = (key: (typeof keys)[number], index: number) =>

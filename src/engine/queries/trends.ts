@@ -12,9 +12,8 @@ const HOUR_MS = 3_600_000;
 const DAY_MS = 24 * HOUR_MS;
 
 /**
- * The size of the sample of a topic's or prefix's latest work. `latestWork` adds ten-minute intervals, newest first,
- * until the sample holds `attempts` attempts or spans `withinMs`. Without the limit on attempts, a slowdown would show
- * late, because the many fast attempts before it would outnumber the first slow ones.
+ * The size of the sample of a topic's or prefix's latest work: it ends after `attempts` attempts, or after `withinMs`.
+ * A small sample shows a slowdown early.
  */
 const LATEST = { attempts: 100, withinMs: TREND_MS };
 /**
@@ -111,11 +110,9 @@ function latestWork(all: readonly Step[], lastEnded: number, enough: number): La
   let attempts = 0;
   for (const step of newestFirst) {
     if (attempts >= enough || step.startsAt <= lastRunAt - LATEST.withinMs) break;
-    // While the job runs (tasks are ready or leased), gives the sample's oldest interval a lower weight. If the sample
-    // needs 10 more attempts and the interval has 1,000, the weight is 0.01. Otherwise these 1,000 older attempts could
-    // hide a slowdown in the newer ones.
-    // Once the job has finished, all weights are 1. A job's last tasks are often slow, and would look like a slowdown
-    // if they dominated the sample.
+    // While tasks are ready or leased, the oldest interval only fills the sample up. If the sample needs 10 more
+    // attempts and the interval has 1,000, its weight is 0.01. So old attempts cannot hide a new slowdown.
+    // After the last task, all weights are 1, because the last tasks of a batch are often slow anyway.
     const weight = ready + leased > 0 && attempts > 0 ? Math.min(1, (enough - attempts) / attemptsOf(step)) : 1;
     latest.push({ ...step, weight });
     attempts += attemptsOf(step);
@@ -123,9 +120,8 @@ function latestWork(all: readonly Step[], lastEnded: number, enough: number): La
   const work = workOf(latest);
   if (ready + leased > 0 || lastRunAt >= stepOf('7d', lastEnded))
     return work.from > lastEnded - LATEST.withinMs ? { ...work, steps: latest } : work;
-  // The job has finished, and `nearestHours` will build its baseline from whole hours. So the sample is extended back
-  // to a full hour too: a sample that began at 9:20 now begins at 9:00. Otherwise the trend would compare only the end
-  // of today's job with all of yesterday's job.
+  // For a finished batch, the baseline consists of whole hours. So the sample is extended to match: a sample that began
+  // at 9:20 now begins at 9:00.
   return workOf(steps.filter(({ startsAt }) => startsAt >= stepOf('7d', work.from)));
 }
 

@@ -49,8 +49,8 @@ export async function watchLeases(
       watched.push({ ...token, text });
     else unknown.push({ leaseId: text, ...LOST });
   }
-  // Answers through `execute`, which waits for a commit. The commit proves that this server still owns its topics.
-  // Without that proof, a server that has lost a topic in a failover could report the new owner's valid leases as lost.
+  // Waits for a commit, which proves that this server still owns its topics. A former owner must not report valid
+  // leases as lost.
   if (unknown.length > 0) return engine.execute(() => ({ ended: unknown }));
   const read = () =>
     engine.execute(

@@ -20,9 +20,8 @@ const LEASE_GRACE_MS = 10_000;
  */
 const WORKING_SECONDS = 40;
 /**
- * The completion scanner uses this limit instead of `WORKING_SECONDS`. When a lease reaches `WORKING_SECONDS`, the
- * lease reaper may still sleep until the end of the lease's last grace period. So the scanner waits two grace periods
- * longer. Otherwise it could report the lease as stalled before the reaper wakes up.
+ * Like `WORKING_SECONDS`, for the completion scanner. It is two grace periods longer, so that the lease reaper always
+ * acts before the scanner reports a lease as stalled.
  */
 export const SCANNER_WORKING_SECONDS = WORKING_SECONDS + (2 * LEASE_GRACE_MS) / 1_000;
 /** The size limit of each of the caches `#refusedAt` and `#evictedAt`. */
@@ -48,9 +47,8 @@ export class LeaseGrace {
     },
   });
   /**
-   * When `#refusedAt` evicts an entry, this cache keeps the entry's time under the name of its topic. `until` uses that
-   * time for all leases of the topic that have no entry in `#refusedAt`. Without this fallback, a flood of reports with
-   * forged lease ids could evict the entries of real leases, and end their grace early (Q10).
+   * The times that `#refusedAt` has evicted, one for each topic. They apply to its leases without an entry there. So a
+   * flood of forged lease ids cannot end the grace of real leases (Q10).
    */
   readonly #evictedAt = new LRUCache<string, number>(cacheLimit());
   /** The time of one durable commit in each of the latest working seconds (see `WORKING_SECONDS`), oldest first. */

@@ -85,8 +85,8 @@ export class LeaseWaiters {
   /** The waiters that the running `serve` has tried. No topic wakes them again during that run. */
   readonly #tried = new Set<Waiter>();
   /**
-   * Maps a group to the tiers (a bit set) in which it has no waiter left to wake. `offer` skips such groups. Otherwise
-   * 1,000 ready topics would each walk over the same waiters (Q10). Adding or serving a waiter clears the map.
+   * For each group, the tiers (a bit set) in which all waiters are already woken. `offer` skips these, so that many
+   * ready topics do not each walk over the same waiters (Q10).
    */
   readonly #exhausted = new Map<Group, number>();
   /** Caches the bit set of the tiers that each group asks for. It is cleared whenever a waiter comes or goes. */
@@ -224,9 +224,8 @@ export class LeaseWaiters {
    * Serves the woken waiters, round-robin by API key. Then offers the topics that woke them to other waiters, and
    * repeats until no more waiters wake.
    *
-   * A wide waiter names so many topics or prefixes that it needs over `KNOBS.wideSearches` searches. Wide waiters are
-   * slow to serve, so they share the budget `KNOBS.searchesPerCommit`. Once that is used up, the remaining wide waiters
-   * wait for the next commit.
+   * Waiters that name very many topics or prefixes are slow to serve. They share the budget `KNOBS.searchesPerCommit`,
+   * and beyond it they wait for the next commit.
    * @param isFull whether the commit has no room for more leases. All remaining waiters then stay woken
    */
   serve(isFull: () => boolean): void {

@@ -47,9 +47,8 @@ function hasOpenMark(log: Log, settledAt: number): boolean {
 }
 
 /**
- * Returns the id below which the log trimmer may delete whole segments (runs of ids) between the cursors. The id is at
- * most `nextId - 1`, so such a deletion spares the log's last task, even if that task is settled. The loader may check
- * that the last task exists, and would report a missing one as damage.
+ * Returns the id below which the log trimmer may delete between the cursors. Such a deletion spares the log's last
+ * task, because the loader would report its absence as damage.
  */
 export const keptFrom = ({ scanCursor, nextId }: Pick<Log, 'scanCursor' | 'nextId'>): number =>
   Math.min(scanCursor, nextId - 1);
@@ -181,9 +180,8 @@ export class Retention {
     const isNeeded =
       log.completionCursor > log.trimmed || this.#hasSegmentsBetweenCursors(log) || this.#lacksSegmentOf(log, mark, id);
     if (!isNeeded) return marks;
-    // Each mark takes memory, and a topic with leases cannot be evicted to free it (Q10). So if memory is tight, the
-    // new mark of such a topic replaces the last one. That only delays some deletions. The first mark is never
-    // replaced.
+    // If memory is tight, a log of a topic with leases grows to at most two marks (Q10). The new mark then replaces the
+    // last one, which only delays some deletions.
     const mustNotGrow = marks.length > 1 && log.topic.hasLeases && this.#isTightOnLeases();
     return mustNotGrow ? marks.with(-1, { ...mark, kept: last!.kept }) : marks.concat(mark);
   }
@@ -196,9 +194,8 @@ export class Retention {
   }
 
   /**
-   * Whether the segment of the settled task `id` must still be added to `mark.kept`. That list stops older marks from
-   * deleting the segment before the task's retention is over. The completion cursor's segment and lower ones need no
-   * entry: a mark deletes there only below its `to`, where all tasks were settled before that mark closed.
+   * Whether the segment of a task that was just settled must still be added to `mark.kept`, to protect it during its
+   * retention. Segments up to the completion cursor need no such protection.
    */
   #lacksSegmentOf(log: Log, mark: TrimMark | undefined, id: number): boolean {
     const segment = this.#segmentOf(id);

@@ -126,9 +126,8 @@ export class Scheduler {
       env.timer(KNOBS.peerOfferMs, () => {
         // Undefined if the topic was evicted meanwhile. `Feeder.onEvicted` has then woken the waiting calls.
         const topic = topics.get(name);
-        // Another server (a peer) was told of the topic's tasks, but may not have leased them all. So this offers the
-        // topic twice, which can wake two more peers. `toldPeer` then runs for each of those peers. So while tasks
-        // remain, the number of woken peers doubles every `KNOBS.peerOfferMs`.
+        // The peer may not have leased all tasks, so this offers the topic to two more peers. While tasks remain, the
+        // number of woken peers thus doubles every `KNOBS.peerOfferMs`.
         if (topic !== undefined) [topic, topic].forEach(offerAgain);
       });
     };
@@ -136,8 +135,8 @@ export class Scheduler {
     // decided. Otherwise each waiting call would wake, and hit the same cache miss.
     const undecided = async (topic: Topic, hasLeased: Promise<boolean>): Promise<void> => {
       if (await within(env, KNOBS.wokenCallMs, hasLeased, false)) offerAgain(topic);
-      // The woken call was too slow or leased nothing, so this wakes all of the topic's waiters once. It does not
-      // call `offerAgain` here, because waiters that cannot lease from the topic would then wake each other for ever.
+      // The woken call was too slow or leased nothing, so this wakes all other waiters at once. Passing the wake-up on
+      // one by one could go in circles for ever.
       else if (topic.isServed && this.isLeasable(topic, null)) this.waiters.wakeFor(topic.name);
     };
     this.waiters = new LeaseWaiters({ woken: on.woken, offerAgain, toldPeer, undecided });
@@ -253,9 +252,8 @@ export class Scheduler {
     let waitingAt = Number.POSITIVE_INFINITY;
     for (const { open, wakeAt, expiries, scanCursor, nextId } of logs) {
       if (open !== null) openAt = Math.min(openAt, open.nextAt);
-      // `wakeAt` is the earliest time at which a waiting task may expire. Rounds that time up to a tick if the log has
-      // `expiries` (an expiry time for each block of ids). The task expirer checks all blocks of such a log in each
-      // run, so it should run less often.
+      // Sets the timer for the next expiry of a waiting task. For a long log (one with `expiries`), rounds the time up,
+      // because each run of the task expirer costs more there.
       if (wakeAt !== null && scanCursor < nextId)
         waitingAt = Math.min(waitingAt, expiries === null ? wakeAt : nextTick(wakeAt));
     }

@@ -100,9 +100,8 @@ export class StepScheduler {
     for (let callsMs = 0; this.#waiting > 0;) {
       const begunAt = env.monotonic();
       await this.#slice(Math.min(SLICE_MS.max, Math.max(this.sliceMs, callsMs / 2)));
-      // While a tenant is active, waits two turns of the event loop before `restAfter` measures `callsMs`. In these
-      // turns, the engine commits the slice's changes, and sends the answers. If that work counted as time spent on
-      // calls, the server would look busy, and the next slice would grow.
+      // While a tenant is active, first lets the engine commit the slice's changes, which takes two turns of the event
+      // loop. That time must not count in `callsMs`, or the next slice would grow.
       if (env.isTenantActive?.()) await nextTurn(env).then(() => nextTurn(env));
       callsMs = await restAfter(env, Math.max(TURNS_OF_A_CALL, env.monotonic() - begunAt));
     }

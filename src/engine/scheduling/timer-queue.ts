@@ -56,9 +56,8 @@ export class TimerQueue<K> {
   }
 
   /**
-   * Returns an object that identifies the system timer if that timer is overdue, otherwise null. The rescuer checks
-   * twice. If it gets the same object both times, the timer is lost. Different objects only mean that the server is
-   * busy.
+   * The identity of the system timer if it is overdue, otherwise null. If the rescuer sees the same one in two checks,
+   * the timer is lost.
    */
   get overdueSystemTimer(): object | null {
     return isOverdue(this.#armedAt, this.#env.now()) ? this.#cancel : null;

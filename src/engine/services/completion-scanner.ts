@@ -116,8 +116,8 @@ export class CompletionScanner implements Service {
     await this.#spend(next === null ? rows.length : KNOBS.scannerPageRows);
     const scannedLogs = await this.#scanLogs(rows.filter(isActive));
     if (scannedLogs.length > 0) await this.#rescuers.rescue(scannedLogs);
-    // After a slice's last page, checks this server for lost timers. `rescue` also does that, but only on servers that
-    // own an active log. A server that owns none could still lose the timer of its schedules.
+    // After a slice's last page, checks this server for lost timers. This covers a server that has schedules, but no
+    // active log.
     if (next === null) await this.#rescuers.checkTimers();
 
     const position = {
@@ -194,10 +194,8 @@ export class CompletionScanner implements Service {
   }
 
   /**
-   * Looks for an overdue delayed task that is due before `log.wakeAt`. The promoter starts to read at `wakeAt`, so it
-   * would miss such a task.
-   * - If `wakeAt` is set, this reads one page only, even if Cassandra's tombstones leave that page empty.
-   * - If `wakeAt` is null, the promoter would miss every delayed task. So this reads until it finds a task or the end.
+   * Looks for an overdue delayed task that the promoter would miss, because the promoter starts to read at
+   * `log.wakeAt`. If `wakeAt` is set, this reads one page. If it is null, this reads until it finds a task or the end.
    */
   async #readFirstDelayed(log: CheckpointRow): Promise<Findings> {
     const { loader, env } = this.#context.engine;

@@ -34,9 +34,8 @@ async function promotePage(engine: Engine, topic: string, run: DelayedRun): Prom
   if (log === undefined) return null;
   // Sends the topic's unsent changes to the store, so that the read below sees them.
   if (state.changedTopics.has(log.topic)) engine.commits.flush();
-  // Continues at `cursor`, where the last page ended. The earlier pages have left tombstones on Cassandra, and this
-  // avoids reading them. If a task was added since the last read and is due at or before the cursor, continuing would
-  // miss that task. The read then starts at `wakeAt`, as for the first page.
+  // Continues where the last page ended, to avoid reading that page's tombstones on Cassandra. But if a task with an
+  // earlier due time was added meanwhile, starts again from the front.
   const first = { topic, dueAt: log.wakeAt ?? 0, uid: '' };
   const from = cursor !== null && cursor.dueAt < run.nextAt ? cursor : first;
   run.nextAt = Number.POSITIVE_INFINITY;
@@ -53,8 +52,8 @@ async function promotePage(engine: Engine, topic: string, run: DelayedRun): Prom
       else move(state, row, { tier: tierIn(state.topic(topic), row.priority) }, {}, now);
     });
     const unread = left[due.length] ?? (log.delayed > 0 ? page.next : null);
-    // Runs the promoter again soon if this page has cancelled a purged task. The end of that task can release a
-    // debounced task with the same message id (see `HELD`), and the released task may already be due.
+    // Runs the promoter again soon if this page has cancelled a purged task. A debounced task may have waited for it
+    // (see `HELD`), and be due now.
     const releasedAt =
       due.some(({ era }) => era < log.topic.era) && log.delayed > 0 ? now + 1 : Number.POSITIVE_INFINITY;
     const next = Math.min(unread?.dueAt ?? Number.POSITIVE_INFINITY, run.nextAt, releasedAt);

@@ -129,9 +129,8 @@ export class HistoryRecorder {
     const sums = sumByScope<ScopeEvents>([
       ...[...this.#weights.keys(), ...this.#yesterday.scopes].map(noEvents),
       ...(current === null ? [] : samplesOf(current)),
-      // Adds the events that this server left out of its last version of the row (`runnersUp`), but only if that
-      // version is still the stored one. If another server has written the row since, that server may have included
-      // the same events, and they would count twice.
+      // Adds the events for which the last version of the row had no room. It skips them if another server has written
+      // the row since, because they could count twice.
       ...(current !== null && last?.row.endsAt === current.endsAt ? last.runnersUp : []),
       ...events,
     ]);

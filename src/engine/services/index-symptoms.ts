@@ -15,9 +15,8 @@ import { dueTime } from '../state/task-row.ts';
 import { areMarksAhead } from '../state/trim-marks.ts';
 
 /**
- * `isUntimed` and `mayBeMissedByFeeder` tolerate a late timer if that timer fires within this time from now. A timer is
- * late if the log's work is due before it fires. A clock jump can cause that without any bug, and the timer will soon
- * load the topic anyway.
+ * `isUntimed` and `mayBeMissedByFeeder` tolerate a late timer that fires within this time from now. A clock jump can
+ * make a timer slightly late without any bug.
  */
 const DISTANT_TIMER_MS = 180_000;
 
@@ -36,8 +35,8 @@ export async function indexSymptoms(
   const flagged = scannedLogs.filter(({ isUnindexed }) => isUnindexed);
   const unindexed = flagged.length === 0 ? [] : await store.checkpoints.unindexed(flagged);
   const absent = scannedLogs.filter(({ topic }) => !state.topics.has(topic));
-  // Pins the cache during the reads. A call may load and change a topic meanwhile, which makes the checkpoint read here
-  // stale. The pin keeps such a topic in `state.topics`, and the check below skips all topics in that map.
+  // The cache pin keeps a topic resident if a call changes it during the reads. The check below skips resident topics,
+  // so it does not judge a stale checkpoint.
   const stored = absent.length === 0 ? [] : await readLogs(engine, absent).finally(state.residents.cache.pin().end);
   const outdated = [
     ...stored.filter((one) => isOutdated(engine, one)).map(({ log }) => log),
@@ -53,9 +52,8 @@ export async function indexSymptoms(
     return isMissedByFeeder(engine, one) ? wakeUpSymptomOf(engine, one) : [];
   });
   await withTopics(engine, outdated, (topics) => topics.forEach(engine.indexEntries.correct, engine.indexEntries));
-  // The rescuer checks each symptom twice, and repairs the log only if `Symptom.evidence` has not changed in between.
-  // So this passes the index columns as evidence. With `log.version`, a busy log would never be repaired, because its
-  // version keeps changing.
+  // The evidence must stay the same between the rescuer's two checks. So this uses the index columns, not the version,
+  // which keeps changing in a busy log.
   for (const log of [...unindexed, ...committedLogs(engine, scannedLogs).filter((one) => lacksEntry(engine, one))])
     symptoms.push(symptomOf(engine, log, [log.lane, log.listedAt, log.timerAt]));
   return symptoms;
@@ -129,10 +127,7 @@ async function isUntimed({ loader, env }: Engine, log: CheckpointRow, id: number
 const isOutdated = ({ env }: Engine, { log, settings }: StoredLog): boolean =>
   areMarksAhead(log.trimMarks, env.now()) || hasOldLane(log, settings);
 
-/**
- * Whether a log's `lane` still follows the old value of the setting `ordered`, after a prefix has changed that setting.
- * Either the prefix walker has not reached the topic yet, or a new owner loaded the topic with the old settings.
- */
+/** Whether a log's `lane` is out of date, because a prefix has changed the setting `ordered`. */
 const hasOldLane = (log: CheckpointRow, { ordered }: TopicSettings): boolean =>
   log.ready > 0 && log.lane !== laneOf(log, ordered) && entryFault(log) === null;
 
@@ -148,14 +143,9 @@ function isLost(engine: Engine, log: CheckpointRow, readsTimers: (shard: number)
 }
 
 /**
- * Runs `isMissedByFeeder` without knowing the topic's own settings. `readLogs` reads those settings if the result is
- * true, and saves that read for a log that looks healthy.
- *
- * At this point, `stored.settings` has only the settings inherited from prefixes. An inherited limit would make a
- * waiting log look healthy, although the topic's own settings may lift that limit. So this check uses
- * `DEFAULT_SETTINGS`, which have no limits. It trusts the inherited settings in only two cases:
- * - A prefix pauses the topic. The topic's own settings cannot undo that.
- * - A timer will soon load the topic. Overlooking a fault then does no harm.
+ * A first guess at `isMissedByFeeder`, before the topic's own settings are read. It assumes that those settings lift
+ * all limits that the topic inherits. It keeps the limits only if a prefix pauses the topic, or if a timer will soon
+ * load the topic anyway.
  */
 function mayBeMissedByFeeder(engine: Engine, stored: StoredLog): boolean {
   const { log, settings } = stored;

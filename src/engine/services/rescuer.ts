@@ -114,9 +114,8 @@ export class Rescuer {
     // Ignores topics below a prefix whose settings are being changed. The feeder gets the new settings only after their
     // commit, so until then it may seem to have missed a topic.
     const symptoms = ofIndexes.filter(({ topic }) => !engine.topicScan.isRescheduling(topic));
-    // Loads the topics with a stuck cursor or stalled tasks, because the checks below need them in memory. Does not
-    // load a topic for which `indexSymptoms` has found a symptom. The load would make that symptom disappear before the
-    // rescuer's second check, so the rescuer would not report the fault.
+    // Loads the topics with a stuck cursor or stalled tasks, because the checks below need them in memory. It skips
+    // topics with a symptom in an index, because a load would hide that symptom from the second check.
     const suspicious = owned.filter(({ isCursorStuck, stalledIds }) => isCursorStuck || stalledIds.length > 0);
     const toLoad = new Set(suspicious.map(({ topic }) => topic));
     for (const { topic } of symptoms) toLoad.delete(topic);
@@ -201,16 +200,15 @@ export class Rescuer {
     ] as const;
     return kinds.flatMap(([what, job, queue, at]): readonly Symptom[] => {
       const timer = queue.get(topic.name);
-      // Reports a symptom if the work (`at`) or its timer (`timer.at`) is overdue. Checking only `at` could miss a lost
-      // timer: in a busy topic, each settlement can postpone the `at` of the retention, so `at` is never overdue.
+      // Reports a symptom if the work or its timer is overdue. Both are checked, because a busy topic can keep
+      // postponing the work while its timer is lost.
       if (at === null || !isOverdue(Math.min(at, timer?.at ?? at), env.now()) || job.has(topic.name)) return [];
       const repair = (): void => {
         queue.clear(topic.name);
         job.add([topic.name]);
       };
-      // The rescuer repairs only if both of its checks find the same `evidence`. So the evidence must change while the
-      // job makes progress. `timer` does, because each step of the job sets a new one. `at` can stay the same during a
-      // long deletion, so `at` serves as evidence only if the topic has no timer.
+      // The timer is the evidence, because each step of the job sets a new one. So a long job that makes progress is
+      // not reported as stuck.
       return [{ kind: 'timers', topic: topic.name, what, evidence: [topic, timer ?? at], repair }];
     });
   }

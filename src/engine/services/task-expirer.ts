@@ -71,9 +71,8 @@ interface Progress {
   /** The earliest expiry time among the remaining tasks that the expirer has read. */
   readonly earliest: number;
   /**
-   * The block's time in `expiries` before the first step. The last step compares it to detect a concurrent change: a
-   * call may give a task an earlier expiry after the expirer has read that task. Such a call lowers the block's time.
-   * The expirer then keeps the lowered time, and so reads the block again.
+   * The block's time in `expiries` before the first step. If it has changed by the last step, a task has got an earlier
+   * expiry meanwhile, and the block must be read again.
    */
   readonly dueAt: number;
 }

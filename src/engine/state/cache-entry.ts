@@ -24,9 +24,8 @@ export interface CacheEntry {
   /** Whether the cache has dropped the entry. The list of dirty entries may still contain it. */
   isEvicted: boolean;
   /**
-   * When the row was last loaded, written or sent to the store, measured by the counter `RowCache.#writes`. A `Pin`
-   * protects all rows that were used in one of these ways since the pin was taken: the cache does not evict a row with
-   * `sequence >= pin.writes`.
+   * The value of `RowCache.#writes` when the row was last loaded, written or sent to the store. The row is safe from
+   * eviction while it has `sequence >= pin.writes` for some `Pin`.
    */
   sequence: number;
   /** The estimated memory of the row. */

@@ -116,9 +116,8 @@ export function trackSize(
 function trackTimes(draft: CheckpointDraft, before: TaskRow | null, after: TaskRow): void {
   if (draft.ready === 0) draft.readySince = null;
   else if (draft.readySince === null) draft.readySince = after.changedAt;
-  // `readySince` shows how long the oldest ready task may have waited. When the task at the scan cursor changes, for
-  // example by a lease, `readySince` advances to the time at which that task became ready. A move or an expiry does not
-  // count. Otherwise a log whose tasks only expire or move away would show short waits, although no worker serves it.
+  // When the oldest ready task leaves the front of the log, for example by a lease, `readySince` advances to the time
+  // when that task became ready. Moves and expiries do not count, so that a log without workers shows a long wait.
   else if (
     before?.id === draft.scanCursor &&
     isUntouched(before) &&
@@ -152,9 +151,8 @@ function trackExpiry(state: State, log: Log, before: TaskRow | null, row: TaskRo
   if (log.expiries === null) return;
   const block = blockOf(row.id);
   const known = log.expiries.timeOf(block);
-  // If a task's expiry was moved earlier, the block's time must change, even if it is early enough already. Hence
-  // `known - 1`. The task expirer may be partway through this block, and may have read the task's old expiry. It reads
-  // the block again only if it finds that the block's time has changed.
+  // If a task's expiry was moved earlier, always changes the block's time, if only by 1 ms. The change tells a running
+  // task expirer to read the block again.
   const isShortened = before !== null && at < (dueTime(before) ?? Number.POSITIVE_INFINITY);
   if (at < known || isShortened) log.expiries.set(block, Math.min(at, known - 1), state.undo);
 }

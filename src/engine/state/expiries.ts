@@ -39,9 +39,8 @@ export class Expiries extends Deadlines {
   }
 
   /**
-   * Returns the next block for the task expirer to read: the first of `unread`, or else the most overdue block. Finding
-   * the due blocks takes a full scan, so `#pending` keeps the result for later calls (Q10). A block from `#pending` may
-   * therefore no longer be due.
+   * Returns the next block for the task expirer to read: the first of `unread`, or else the most overdue block. The due
+   * blocks are cached in `#pending` (Q10), so the result may no longer be due.
    * @param first the block of the scan cursor. Earlier blocks need no read
    */
   nextBlock(now: number, first: number): number | undefined {
@@ -51,11 +50,9 @@ export class Expiries extends Deadlines {
   }
 
   /**
-   * Records the earliest expiry time that the task expirer has found in a block. If the block is the next one to read
-   * in `unread`, also removes it and all earlier blocks from that range.
+   * Records the earliest expiry time that the task expirer has found in a block, and marks the block as read.
    * @param earliest Infinity: no task of the block expires
-   * @param first the block of the scan cursor now. A rollback may have moved the cursor back since `nextBlock`. The
-   * blocks that `nextBlock` has skipped must then stay in `unread`
+   * @param first the block of the scan cursor now. A rollback may have moved the cursor back since `nextBlock`
    */
   finish(block: number, earliest: number, first: number, undo: UndoLog): void {
     this.set(block, earliest === Number.POSITIVE_INFINITY ? undefined : earliest, undo);

@@ -63,9 +63,9 @@ export const areCursorsInOrder = ({ trimmed, completionCursor, scanCursor, nextI
   0 <= trimmed && trimmed <= completionCursor && completionCursor <= scanCursor && scanCursor <= nextId;
 
 /**
- * Whether a log may end before its `nextId`, so that the loader must check that task `nextId - 1` exists. If damage has
- * made `nextId` far too high, each walk over the log would be endless. Either of two signs triggers the check: the log
- * is very long, or it has many more ids after the scan cursor than it has ready tasks.
+ * Whether damage may have made `nextId` far too high, which would make each walk over the log endless. That is
+ * suspected if the log is very long, or has many more ids after the scan cursor than ready tasks. The loader then
+ * checks that the last task exists.
  */
 export const mayEndEarly = ({ trimmed, scanCursor, nextId, ready }: Checkpoint): boolean =>
   nextId - trimmed > KNOBS.stepRows ** 2 || nextId - scanCursor - ready > KNOBS.stepRows;

@@ -31,9 +31,8 @@ export class LimitClock {
   }
 
   /**
-   * Returns the monotonic time, like `now`, but also reads the wall clock. Use it for an event whose wall-clock time
-   * goes to the store. `pastTime` dates each jump at the last reading before it. Without this reading, a jump after the
-   * event could be dated before the event. The event would then seem older than it is, and a limit would end early.
+   * Like `now`, but also reads the wall clock. Use it for an event whose wall-clock time goes to the store. The reading
+   * lets `pastTime` tell whether a jump of the clock came before or after the event.
    */
   stamp(): number {
     return this.#read().now;

@@ -29,19 +29,14 @@ const SETTINGS_SHARE = { usual: 0.75, urgent: 1 };
  */
 const KEY_PREFIX_SETTINGS = { bytes: 1_500_000, share: 1 / 32 };
 /**
- * Memory is *overfull* when resident topics take more than this multiple of their budget. `skippable` applies when a
- * background job loads a topic, and `needed` when a call does.
- *
- * The engine reacts to overfull memory according to the cause:
- * - Commits fail, so eviction stops, because it runs only after a commit. The engine then refuses to load more topics.
- * - Topics with due work fill the memory beyond `skippable`. Calls then wait to load topics
- *   (`loading/backpressure.ts`).
+ * Memory is *overfull* when resident topics take more than this multiple of their budget. The engine may then delay or
+ * refuse loads of topics (`loading/backpressure.ts`). `skippable` applies to the loads of background jobs, and
+ * `needed` to those of calls.
  */
 const OVERFULL_SHARE = { skippable: 1.25, needed: 1.5 };
 /**
  * Overfull memory triggers backpressure only if topics with due work take at least this share of the budget. The share
- * is low, because `dueBytes` counts only the topics themselves. Each topic also keeps the state of its prefixes in
- * memory, which can take six times as much.
+ * is low, because it excludes the prefixes of those topics, which can take six times as much.
  */
 const DUE_SHARE = 1 / 16;
 /** The memory of a schedule's timer and name. */
@@ -106,20 +101,16 @@ export class MemoryBudget {
   }
 
   /**
-   * Whether memory is overfull, and topics with due work (topics that wait for a service) take at least `DUE_SHARE` of
-   * the budget. Only then does backpressure delay the loading of topics. A delay would not help if memory is overfull
-   * for another reason:
-   * - Running calls keep topics in memory. Those topics can be evicted as soon as the calls end.
-   * - This server has inherited leases from another server. Settling those leases frees memory, but needs loads.
+   * Whether memory is overfull because many topics wait for a service (see `DUE_SHARE`). Only then does it help to
+   * delay the loading of more topics, until the services have caught up.
    */
   get isOverfullOfDueWork(): boolean {
     return this.isOverfull(true) && this.#residents.dueBytes >= this.#limitBytes * DUE_SHARE;
   }
 
   /**
-   * Checks that the topics with leases, which cannot be evicted, leave room for more leases. Each API key's leases
-   * count against the budget only up to a cap (`mostCountedOf`), so that one key cannot block the others. The check
-   * also fails if all leases together, without the caps, make the memory overfull.
+   * Checks that the topics with leases, which cannot be evicted, leave room for more leases. One API key counts only up
+   * to a cap (`mostCountedOf`), so that it cannot block the others, unless memory is overfull.
    * @throws QueueError `busy`
    */
   checkRoomForLeases(): void {

@@ -39,9 +39,8 @@ export class OpenTasks extends Deadlines {
   }
 
   /**
-   * Whether `#retries` has grown too long, and already has an entry for this id. `track` then adds no further entry.
-   * Otherwise each back-off of one task could add an entry, without limit (Q10). The search is linear, so it runs only
-   * if the queue has more than two entries per open task.
+   * Whether `#retries` has grown too long, and already has an entry for this id. `track` then adds no further entry, so
+   * that repeated back-offs of one task cannot fill the memory (Q10).
    */
   #hasSurplusEntry(id: number): boolean {
     const entries = this.#retries?.data ?? [];
@@ -126,9 +125,8 @@ export class OpenTasks extends Deadlines {
    * task never opens again
    */
   ranges({ completionCursor, scanCursor }: Pick<CheckpointRow, 'completionCursor' | 'scanCursor'>): string | null {
-    // There are two estimates of how many tasks were settled since the ranges were last computed:
-    // - `#deletions` counts settled open tasks. It misses tasks that ended without a lease, such as cancelled ones.
-    // - `passed` covers those too: it counts the ids that the scan cursor has passed since, minus the open tasks.
+    // Estimates how many tasks were settled since the ranges were last computed. `passed` also covers tasks that ended
+    // without a lease, which `#deletions` does not count.
     const passed = scanCursor - Math.max(completionCursor, this.#rangesEnd) - this.size;
     if (Math.max(this.#deletions, passed) < Math.max(this.size, KNOBS.openRangeGap) / 4) return null;
     [this.#deletions, this.#rangesEnd] = [0, scanCursor];

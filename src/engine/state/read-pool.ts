@@ -15,15 +15,13 @@ import { FairSemaphore } from '../../core/fair-semaphore.ts';
 import { prefixesOf } from './prefixes.ts';
 
 /**
- * Functions that give the capacity of the spare pool at a depth, as a share of the main pool's capacity. A single
- * reservation may exceed that capacity. Use `large` for a pool that refuses callers instead of making them wait
- * (`tryReserve`).
+ * The capacity of the spare pool at each depth, as a share of the main pool's capacity. Use `large` for a pool that
+ * refuses callers instead of making them wait (`tryReserve`).
  */
 export const SPARES = { small: () => 1 / 32, large: (depth: number) => [0, 1 / 2, 1 / 4][depth] ?? 1 / 32 };
 /**
  * The largest reservation that the spare pool of a depth accepts, as a multiple of the main pool's capacity. Deeper
- * pools get lower limits, because one tenant can fill several of them at once. For example, the tenant `a/` can use the
- * pools of depth 2 and more, through topics such as `a/x/t` and `a/x/y/t`.
+ * pools get lower limits, because one tenant can fill several of them, with topics such as `a/x/t` and `a/x/y/t`.
  */
 const largestShareAt = (depth: number): number => [0, 2, 1 / 2][depth] ?? 1 / 8;
 

@@ -24,9 +24,8 @@ import { type Owns, RowCache } from './row-cache.ts';
 import { type ResidentGroup, type Topic, TYPICAL_TOPIC_BYTES } from './topic.ts';
 
 /**
- * The share of `topicBytes` that idle and parked topics (the group `spare`) may keep while eviction takes topics from
- * the group `used`. Without this reserve, each lease call would have to reload the idle topics that it names. And a
- * parked topic that the feeder has loaded would be evicted before a lease call reaches it.
+ * The share of `topicBytes` that is reserved for idle and parked topics (the group `spare`). Without this reserve, a
+ * topic that was loaded for a lease call could be evicted before the call uses it.
  */
 const SPARE_SHARE = 1 / 8;
 /**

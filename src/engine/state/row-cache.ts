@@ -134,11 +134,8 @@ export class RowCache {
   }
 
   /**
-   * Removes from `#dirty` the rows that a rollback has restored to their stored version. Call it after each rollback.
-   *
-   * This keeps the changes of the next commit in order. A commit lists its changes in the order of `#dirty`. A rollback
-   * undoes the newest change first, so it adds rows to `#dirty` in reverse order. If the rows stayed there, later
-   * changes to them would be committed in that reverse order.
+   * Removes from `#dirty` the rows that a rollback has restored to their stored version. Call it after each rollback. A
+   * rollback lists its rows newest first, and later commits must not inherit that reversed order.
    */
   cleanRestored(): void {
     for (const cached of this.#dirty) cached.isDirty = cached.row !== cached.stored;

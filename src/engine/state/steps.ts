@@ -32,8 +32,7 @@ export const rowsWithinBytes = (log: RowSizes, from: number, maxBytes = KNOBS.st
 
 /**
  * Estimates the total size of the large rows among `count` tasks of a log, starting at the id `from`. Each task counts
- * as `largeBytesAt`, an upper bound that is far too high if only a few tasks are large. So if `from` is at or after the
- * scan cursor, each task counts as at most the average size of the log's waiting tasks.
+ * as the log's largest row. From the scan cursor on, it counts at most as the average waiting task.
  */
 export function likelyBytesOf(
   log: RowSizes & Pick<CheckpointRow, 'bytes' | 'ready' | 'delayed' | 'scanCursor'>,

@@ -22,11 +22,8 @@ import type { TrimMark } from './trim-marks.ts';
 import { NO_MARKS } from './trim-marks.ts';
 
 /**
- * The estimated memory of each part of a topic. The numbers come from measuring a topic with one log. It took 680 bytes
- * with a waiting task, and up to 1,290 bytes with a limit in its settings and a completed task.
- *
- * Only `lease` is computed instead: it is the size of an entry in the lease index, with the longest possible worker
- * name.
+ * The estimated memory of each part of a topic. A topic with one log was measured at 680 to 1,290 bytes. `lease`
+ * assumes the longest possible worker name.
  */
 const BYTES = { topic: 500, config: 800, log: 550, openLog: 450, openTask: 100, lease: 400, trimMark: 90 };
 export const OPEN_TASK_BYTES = BYTES.openTask;
@@ -400,9 +397,8 @@ export class Topic {
   }
 
   /**
-   * Whether the topic's highest tier with ready tasks holds more purged tasks than one lease call may cancel. Lease
-   * calls then skip the topic. Otherwise each call that leases by priority would spend all its steps on cancelling
-   * these tasks. The lower tiers of all topics would then starve until the purge ends.
+   * Whether the topic's highest ready tier has too many purged tasks for one lease call to cancel. Lease calls skip
+   * such a topic until the purge has caught up, so that they still get to other topics.
    */
   get isBehindPurge(): boolean {
     if (this.row?.purging !== 1) return false;
@@ -431,9 +427,8 @@ export class Topic {
     // The store does not keep the token bucket of the rate limit. So this assumes that the last lease emptied the
     // bucket, which keeps the topic within its rate.
     const limits = { lastLeaseAt, lastSettledAt, tokens: 0, refilledAt: lastLeaseAt };
-    // Caches the result. That matters if `leasedAt` lies in the future because the clock was ahead: `pastTime` then
-    // returns the current time. Without the cache, each call would see a lease that has just happened, and the wait for
-    // the next lease would start again.
+    // Caches the result. A `leasedAt` in the future counts as now, so computing it again would keep restarting the
+    // limit.
     Object.assign(this, { limits });
     return limits;
   }

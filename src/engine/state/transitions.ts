@@ -145,12 +145,10 @@ export function move(
 }
 
 /**
- * Whether `move` can update a task of an ordered topic in its existing row, so that the task keeps its position. A task
- * that enters or leaves the dead letters always needs a new row.
- *
- * If the move sets a due time, only a retry keeps its row. Here a retry is a task that was leased, and has used an
- * attempt or already has a due time. Any other task goes to the delayed tasks. If it waited for its due time in the
- * log, it would block the whole topic, even the tasks before it.
+ * Whether `move` can update a task of an ordered topic in its existing row, so that the task keeps its position. A
+ * ready task needs a new row for two moves:
+ * - A move into or out of the dead letters.
+ * - A delay, unless it is the back-off of a retry. A task that waited in the log would block the whole topic.
  */
 const keepsPlace = (task: AnyTask, to: Destination): task is TaskRow =>
   !isDelayed(task) &&

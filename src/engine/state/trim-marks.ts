@@ -15,10 +15,8 @@ export interface TrimMark {
   /** The completion cursor at the end of the window. Null: the window is still open. */
   readonly to: number | null;
   /**
-   * The segments that must not be deleted until this mark is older than the retention, in ascending order. A segment is
-   * added when one of its tasks is settled during the window. The ranges may also cover segments in between, because
-   * `withSegment` merges ranges. The completion cursor's segment and lower ones are not added, because an older mark
-   * deletes tasks there only below its own `to`.
+   * The segments in which a task was settled during the window, as ascending ranges that may cover more. They must not
+   * be deleted until this mark is older than the retention. Only segments after the completion cursor's are added.
    */
   readonly kept: readonly SegmentRange[];
   /** The segments between the cursors that still await deletion, once the mark's retention is over. Not stored. */

@@ -15,9 +15,8 @@ export const UNRECORDED: Recorder = { record: () => {} };
 
 export class Deadlines {
   /**
-   * When to call `due` next. Infinity: no id has a deadline. The time may be too early, because deleting an id does not
-   * update it. In a large map it may be slightly late, because `due` leaves a pause between scans
-   * (`KNOBS.deadlinesPerPauseMs`).
+   * When to call `due` next. Infinity: no id has a deadline. It may be too early after a deletion, and slightly late in
+   * a large map (`KNOBS.deadlinesPerPauseMs`).
    */
   nextAt = Number.POSITIVE_INFINITY;
   readonly #times = new Map<number, number>();

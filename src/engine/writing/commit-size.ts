@@ -18,10 +18,7 @@ export const MAX_WRITTEN_BYTES = 10 * 1024 * 1024;
 const ROW_BYTES = 300;
 /** The estimated size of a checkpoint, or of the sums of a prefix. */
 const COUNTS_BYTES = 150;
-/**
- * On a local store, updates of large tasks fill a commit once the size of those tasks reaches this share of a step's
- * byte limit (see `rewriteBytes`). The engine sends a full commit at once.
- */
+/** On a local store, a commit is full once the large tasks that it updates reach this share of a step's byte limit. */
 const FULL_COMMIT_OF_STEP = 1 / 2;
 /** This many new tasks in different topics fill a local commit. It is then sent at once. */
 const SCATTERED_TASKS = 150;
@@ -69,18 +66,15 @@ export function newContentBytes(changedRows: readonly Change[], below = Number.P
 export const roughDecisionBytes = ({ changedRows }: State): number => changedRows.length * ROW_BYTES;
 
 /**
- * Converts the rows that the latest decision has trimmed (deleted after their retention) into bytes of a commit, for a
- * local store such as SQLite. `trimRows` rows count as a full commit, because deleting rows is quick to decide but slow
- * to commit. The engine sends a full commit at once, so the step scheduler counts the commit's duration as part of the
- * step (Q10).
+ * The cost, in bytes of a local commit, of the old rows that the latest decision has deleted. A deletion is small, but
+ * slow to commit. So `trimRows` deleted rows count as a full commit (Q10).
  */
 export const trimBytes = ({ trimmedRows }: State, trimRows: number): number =>
   trimmedRows * Math.ceil(KNOBS.recordBytes / trimRows);
 
 /**
- * Converts the latest decision's updates of large tasks into bytes of a commit, for a local store such as SQLite.
- * Changing one column is quick to decide but slow to commit, because the store rewrites the whole row. So updated tasks
- * with a total size of `FULL_COMMIT_OF_STEP * stepLimit` count as a full commit.
+ * The cost, in bytes of a local commit, of the large tasks that the latest decision has updated. The store rewrites the
+ * whole row even if only one column changes.
  * @param stepLimit the most bytes of large rows in one step
  */
 export function rewriteBytes({ changedRows }: State, stepLimit: number): number {
@@ -93,9 +87,8 @@ export function rewriteBytes({ changedRows }: State, stepLimit: number): number 
 }
 
 /**
- * Converts the latest decision's new tasks into bytes of a commit, for a local store such as SQLite. Each switch to
- * another topic dirties several more pages of the database file. So only the first of a topic's consecutive tasks
- * counts: tasks in the topics a, a, b, a count as three. `SCATTERED_TASKS` counted tasks fill a commit.
+ * The cost, in bytes of a local commit, of spreading new tasks over many topics. Each switch to another topic dirties
+ * more pages of the database file. Tasks in the topics a, a, b, a count as three switches.
  */
 export function scatterBytes({ changedRows }: State): number {
   let [topics, last] = [0, ''];

@@ -42,9 +42,8 @@ interface SentCommit {
   /** Whether the store has refused the commit. This is set at once; the store's promise rejects a little later. */
   isRefused: boolean;
   /**
-   * Whether the commit has gone unanswered for too long. A timer sets this flag, instead of a comparison with the
-   * clock. After the process was suspended, the clock would show a stall at once, although the store's answer may only
-   * be waiting to be read.
+   * Whether the commit has gone unanswered for too long. A timer sets this flag. Comparing with the clock would report
+   * a false stall after the process was suspended.
    */
   isStalled: boolean;
 }

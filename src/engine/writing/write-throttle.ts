@@ -82,8 +82,7 @@ export class WriteThrottle {
 
   /** Aborts the running decision if it must wait for its turn. @throws Throttled */
   guard(): void {
-    // If other decisions are waiting, a new one is throttled even without a backlog. Callers send their next call just
-    // as a commit ends and the backlog clears. So new calls would otherwise overtake the waiting ones for ever.
+    // If other decisions are waiting, a new one is throttled even without a backlog, so that it cannot overtake them.
     const write = this.#waiting > 0 || this.#hasBacklog ? writeOf(this.#engine.state) : null;
     if (write !== null) throw new Throttled(write);
   }

@@ -59,8 +59,7 @@ export class WriteWindow {
       // Fails at once during an outage. Otherwise each batch of waiting steps would wait for its own time-out.
       if (this.#engine.commits.isLate) throw new QueueError('store-unavailable');
     };
-    // A step with `loadedBytes` holds a part of the read budget, which other tenants need. To free that budget sooner,
-    // the step queues under the name '' (no tenant), not behind its own tenant's steps.
+    // A step that holds a part of the read budget skips its tenant's queue, so that it frees that budget sooner.
     const beforeRerun = (loadedBytes: number) =>
       this.#engine.steps.resume().then(() => reserve(loadedBytes > 0 ? '' : topic, loadedBytes));
     try {

@@ -68,8 +68,7 @@ export class ReadScheduler {
 }
 
 /**
- * Returns the name of a tenant's second queue, for reads that hold a shared resource. The limits queue reads by prefix
- * (`core/fair-line.ts`), and `/shop/a` has another prefix than `shop/a`. So these reads do not wait behind the tenant's
- * ordinary reads.
+ * Returns the name of a tenant's express queue. A read that holds a shared resource waits there, and not behind the
+ * tenant's ordinary reads. Queues are keyed by name prefix, so a leading slash is enough (`core/fair-line.ts`).
  */
 const expedited = (name: string): string => `/${name}`;

@@ -31,18 +31,21 @@ const TICKS = 4;
 const RETRY = { backoffMs: 100, maxBackoffMs: 2_000 };
 export const FLUSH_TIMEOUT_MS = 10_000;
 const FLUSH_POLL_MS = 10;
-/**
- * While a tenant is active, about `KNOBS.pacedRows` rows may be in flight. These numbers tune that limit:
- * - `rowsPerPartition`: each partition counts as this many extra rows, for the overhead of its request.
- * - `nearMs`: the latency of a nearby database. If the fastest write took twice as long, the limit doubles.
- * - `patientTicks`: once partitions have waited this many ticks, the limit doubles with each tick. Otherwise the
- *   backlog could last for ever, because the engine never throttles leases and acks.
- * - `countsMs`: a write stops counting against the limit after this time, so that a hanging node cannot block other
- *   writes. A write of more than `KNOBS.pacedRows` rows counts longer, in proportion.
- * - `pollMs`: how often the service checks for room while partitions wait.
- * - `batches`: the most requests in flight for one partition, on a nearby database.
- */
-const PACE = { rowsPerPartition: 3, nearMs: 5, patientTicks: 4, countsMs: 50, pollMs: 3, batches: 2 };
+/** Limits the writes in flight while a tenant is active, to about `KNOBS.pacedRows` rows. */
+const PACE = {
+  /** Each partition counts as this many extra rows, for the overhead of its request. */
+  rowsPerPartition: 3,
+  /** The latency of a nearby database. If the fastest write took twice as long, the limit doubles. */
+  nearMs: 5,
+  /** Once partitions have waited this many ticks, the limit doubles with each tick, so that a backlog ends. */
+  patientTicks: 4,
+  /** A slow write stops counting after this time (longer for a large write), so that it cannot block the others. */
+  countsMs: 50,
+  /** How often the service checks for room while partitions wait. */
+  pollMs: 3,
+  /** The most requests in flight for one partition, on a nearby database. */
+  batches: 2,
+};
 
 export class WriteBehind {
   readonly #keyspace: Keyspace;
