@@ -158,8 +158,7 @@ export class EngineQueue extends QueueBase implements Queue {
   applyPrefix(row: PrefixRow): Promise<void> {
     return this.#run(async () => {
       await applyPrefix(this.#engine, row);
-      // Waits for a commit, which fails if another server has taken this server's shards over. `applyPrefix` must fail
-      // in that case, because the new owner may still have the old settings.
+      // Waits for a commit, to confirm that this server still owns its shards. A new owner may lack the settings.
       await this.#engine.execute(() => null);
     });
   }

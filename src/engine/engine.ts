@@ -205,10 +205,7 @@ export class Engine {
   readonly logFailedRead: EngineListeners['readFailed'];
   /** Logs that the rows of some topics are unavailable, and makes lease calls skip those topics for a moment. */
   readonly backOff: (error: TopicsUnavailableError) => void;
-  /**
-   * The end of the last interval in which the history recorder saw no activity. The recorder stores nothing for such an
-   * interval. This time keeps the gap from counting as an outage.
-   */
+  /** The end of the last idle interval that the history recorder skipped, so that the gap is not seen as an outage. */
   idleUntil = 0;
   readonly #writeWindow = new WriteWindow(this);
   readonly #backpressure = new Backpressure(this);
@@ -231,8 +228,7 @@ export class Engine {
     this.walkPrefixes = on.walksDue;
     this.logFailedRead = on.readFailed;
     this.backOff = (error) => {
-      // `TopicsLoadingError` means that the load is slow but still running, so it needs no back-off. If that load fails
-      // later, `onSlowLoadFailed` below starts the back-off.
+      // A slow load that is still running needs no back-off. If it fails later, `onSlowLoadFailed` starts one.
       if (error instanceof TopicsLoadingError) return;
       on.readFailed(error);
       this.scheduler.backOff(error.topics);
@@ -336,8 +332,7 @@ export class Engine {
         if (!(answer instanceof CacheMiss)) {
           workingSet?.unpin();
           releaseContent = this.writeAhead.end(decide);
-          // Adds the full size of large payloads and results. They are usually written ahead of the commit, but if that
-          // write has failed, the commit must carry them.
+          // Counts large payloads and results too. The commit must carry them if writing them ahead has failed.
           if (commits.isRemote) writtenBytes += newContentBytes(state.changedRows);
           else writtenBytes += trimBytes(state, this.store.trimRows) + scatterBytes(state);
           if (this.steps.areShort) writtenBytes += rewriteBytes(state, this.steps.bytes);

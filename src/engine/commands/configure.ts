@@ -29,8 +29,8 @@ export async function configure(engine: Engine, name: string, patch: SettingsPat
   const changing = withAllPrefixes(engine, () => {
     const before = state.prefixes.ownOf(name);
     const own = patched(before, state.prefixes.settingsOf(name), state.prefixes.inheritedBy(name), patch);
-    // A new revision makes the prefix walker correct the index entries of the prefix's topics. Only two settings need
-    // that: the active index depends on `ordered`, and the timer index on `retentionMs`.
+    // The index entries of a prefix's topics depend on `ordered` and `retentionMs`. If one of them changes, a new
+    // revision makes the prefix walker correct the entries.
     const movesEntries = own.ordered !== before.ordered || own.retentionMs !== before.retentionMs;
     const revision = movesEntries ? nextChange(engine) : state.prefixes.revisionOf(name);
     changePrefix(engine, name, { settings: JSON.stringify(own), revision }, patch.paused === true);

@@ -364,8 +364,7 @@ function stateAfterChange(
   const nextAt = paused ? null : timetable.next(after);
   // Forgets the last runs if the schedule's topic changes, because a task id is valid only in its own topic.
   const lastTasks = row.topic === topic ? row.lastTasks : '';
-  // Firings that were refused (`row.refusal`) may still await a retry. A pause, or a new pattern or time zone, cancels
-  // that retry, so those firings count as missed.
+  // A pause, or a new pattern or time zone, cancels the retry of refused firings. They then count as missed.
   const skipped = row.refusal === null || (keepsTimes && !paused) ? undefined : withDueFirings(row, now)?.due;
   const missed = row.missed + (skipped === undefined ? 0 : skipped.missed + skipped.times.length);
   const changes = { updatedAt: now, firedUpTo, nextAt, lastTasks, missed, refusal: null };
@@ -376,8 +375,7 @@ function stateAfterChange(
 function taskOf(row: ScheduleRow, at: number): TaskInput {
   const own = firingMetadata(row.name, at);
   return {
-    // `JsonText` passes the stored JSON on without parsing it. No budget would limit the time for parsing here, because
-    // such budgets belong to API keys, and a firing has no API key (Q10).
+    // `JsonText` passes the stored JSON on unparsed, because parsing could be slow (Q10).
     payload: typeof row.payload === 'string' ? (new JsonText(row.payload) as never) : row.payload,
     messageId: firingId(row, at),
     metadata: { ...metadataOf(row), ...own },

@@ -54,8 +54,7 @@ export interface Call {
    */
   readonly isTopicFull?: boolean;
   /**
-   * Whether the call is a retry that only message ids can deduplicate. False for a retry that carries a producer's
-   * name, because the stored result of that producer's last call deduplicates it (`receipts.ts`).
+   * Whether the call is a retry that only message ids can deduplicate. False if a receipt does that (`receipts.ts`).
    */
   readonly isRetry: boolean;
 }

@@ -36,8 +36,7 @@ export function decodeGrants(engine: Engine, grants: readonly Grant[]): Promise<
 
 /** Releases tasks that no worker will receive. See `releaseUndelivered`. */
 export function releaseGrants(engine: Engine, grants: readonly Grant[], delayMs = 0): Promise<void> {
-  // Whether any of the tasks may still be leased. Always true while the store seems down (`isLate`): memory may already
-  // show the tasks as released, but the store may still refuse that commit.
+  // Whether any of the tasks may still be leased. While the store is late, a release may yet be rolled back.
   const mayBeHeld = (): boolean => engine.commits.isLate || grants.some((grant) => isHeld(engine, grant));
   const context: ReleaseContext = {
     timer: engine.env.timer,

@@ -143,8 +143,7 @@ class LongPoll {
    */
   async #lease(): Promise<void> {
     this.#engine.feeder.checkRoom(this.#request);
-    // Pins the call's feeds, so that the feeder keeps them cached during the search. The new pin replaces the pin of
-    // the previous attempt, because this attempt may need other feeds.
+    // Keeps the call's feeds cached during the search. Each attempt pins anew, because it may need other feeds.
     const unpinEarlier = this.#unpinFeeds;
     this.#unpinFeeds = this.#engine.feeder.pin(this.#request);
     unpinEarlier?.();
@@ -407,8 +406,7 @@ function readyByTier(engine: Engine, request: CheckedLease): readonly number[] {
    */
   const countIn = (topic: Topic, tier: number): number => {
     const ready = topic.settings.ordered ? topic.readyRows : topic.log(tier).ready;
-    // Counts one task even if the topic's limits allow none, so that the peer sends a lease call. That call notices the
-    // limit, and removes the blocked topic from `readyTopics`.
+    // Counts one task even for a blocked topic, so that the peer's lease call removes the topic from `readyTopics`.
     const allowed = allowances.get(topic) ?? Math.max(1, allowedIn(engine, topic, request));
     allowances.set(topic, Math.max(0, allowed - ready));
     return Math.min(ready, allowed);

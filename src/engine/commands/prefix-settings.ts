@@ -23,8 +23,7 @@ export async function withAllPrefixes<A>(engine: Engine, decide: () => A): Promi
     const outcome = await engine.execute(() => {
       const changes = nextChange(engine) - 1;
       const hasAllChanges = slots.changes >= changes;
-      // Refreshes only once for each value of `changes`. If changes are still missing after that refresh, the store has
-      // lost them, and another refresh would not help.
+      // Refreshes once for each value of `changes`. If changes are still missing after that, the store has lost them.
       const hasRefreshed = refreshedAt === changes;
       return hasAllChanges || hasRefreshed ? { answer: decide() } : changes;
     });

@@ -59,8 +59,7 @@ export async function purgeTopics(
   if (!isPrefix(checkTopics(name))) return purgeTopic(name, forget);
   let hasBegun = false;
   const selectActive = async (names: readonly string[]): Promise<readonly string[]> => {
-    // A topic that failed to load because of damage is missing from `state.topics`. The filter keeps such a topic, so
-    // that the attempt to purge it reports the damage.
+    // Includes topics that failed to load, so that the attempt to purge them reports their damage.
     const mayHaveTasks = (topic: string) => engine.owns('topic', { topic }) && !engine.state.topics.get(topic)?.isIdle;
     const topics = await withTopics(engine, names, () => names.filter(mayHaveTasks));
     stopIfAborted(signal);

@@ -59,8 +59,7 @@ export function receiptName(producer: Producer, tenant: readonly string[] | unde
     throw invalid('/producer/id', id, `1 to ${PRODUCER_ID_CHARACTERS} visible ASCII characters`, 'randomUUID()');
   integer(producer.sequence, '/producer/sequence', 0, Number.MAX_SAFE_INTEGER - ENQUEUE_TASKS);
   const hash = createHash('sha256').update(JSON.stringify([id, tenant]));
-  // Starts the name with the tenant's first prefix, so that reads of the receipt are attributed to this tenant. They
-  // then take turns with the reads of other tenants (Q10).
+  // The name begins with the tenant's prefix, so that reads of the receipt count as that tenant's reads (Q10).
   return `${tenant?.[0] ?? ''}${hash.digest('base64url').slice(0, 22)}`;
 }
 
@@ -117,10 +116,7 @@ export class Receipt {
   #stored: Stored | null = null;
   readonly #entries: Entry[] = [];
   #hasNewEntries = false;
-  /**
-   * Whether a task of the call was enqueued, deduplicated or refused as `topic-full`. Only then does `save` create a
-   * row for a producer that has none.
-   */
+  /** Whether the call has a result that a retry must repeat. If not, `save` creates no new row. */
   #needsRow = false;
 
   /** @throws CacheMiss */

@@ -203,8 +203,8 @@ const isUnreadable = (error: unknown): boolean =>
   error instanceof TopicsUnavailableError || error instanceof StoreDamagedError;
 
 /**
- * How much one nack or release can add to a task's attempt history, as a fraction of `KNOBS.stepBytes`: about 10 KiB.
- * Only texts with many JSON escapes add more.
+ * The usual maximum that one nack or release adds to a task's attempt history (about 10 KiB), as a fraction of
+ * `KNOBS.stepBytes`.
  */
 const HISTORY_SHARE = 1 / 400;
 
@@ -322,8 +322,7 @@ function settleOne(engine: Engine, item: Item, now: number): SettleItem {
     const terms = (HANDLERS[kind] as Handler<Kind>)(engine, topic, row, item, now);
     return { leaseId: input.leaseId, ok: true, ...terms };
   } catch (error) {
-    // A single report can be refused only if it has not changed a row yet. Otherwise the error is rethrown, which rolls
-    // back the whole decision.
+    // If the report has already changed a row, rethrows, so that the whole decision is rolled back.
     if (!(error instanceof QueueError) || state.changedRows.length > changesBefore) throw error;
     return refused(input.leaseId, error.code, error.detail);
   }

@@ -42,10 +42,7 @@ interface Interval {
 export class Activity {
   /** The oldest interval first. */
   #intervals: readonly Interval[] = [];
-  /**
-   * The end of the last interval that `recentEvents` has reported. An event with an earlier time is counted in a later
-   * interval, because the report of its own interval has already been sent.
-   */
+  /** The end of the last interval that `recentEvents` has reported. Late events count in the next interval. */
   #reportedUntil = Number.NEGATIVE_INFINITY;
   /** The topics and prefixes that have a chart. */
   #charted: ReadonlySet<string> = new Set();
@@ -181,8 +178,8 @@ function changeOf(before: TaskRow | null, after: Task): Change | null {
 }
 
 /**
- * Evicts the counters of the `TRACKED / 2` quietest topics or prefixes. It keeps those in `charted`. It also keeps the
- * map's first `REPORTED` entries, which include the busiest of the previous interval.
+ * Evicts the counters of the `TRACKED / 2` quietest topics or prefixes. It spares those with a chart, and the first
+ * `REPORTED` ones, which include the busiest of the previous interval.
  */
 function evictQuietest(scopes: Map<string, Events>, charted: ReadonlySet<string>): void {
   const others = [...scopes.values()]

@@ -62,8 +62,7 @@ export class Backpressure {
     const topics = [...new Set(miss.topicRequests.map(({ topic }) => topic))];
     for (let turns = 0; this.#isOn; turns++) {
       const missing = topics.filter((name) => !state.topics.has(name));
-      // Each turn admits one topic, unless memory use is above the hard limit (`isOverfull`). That happens if the
-      // services make no progress.
+      // Admits one topic for each turn that the call has waited, but none while memory is overfull.
       if (missing.length <= (memory.isOverfull() ? 0 : turns)) return;
       await this.#turns.run(missing[0]!, () => this.#takeTurn(deadline));
       // Resumes the waiting calls one by one. If all resumed at once, they would stall the server, and overfill the

@@ -539,8 +539,7 @@ export class Loader {
   #adoptTopic({ name, row, checkpoints }: StoredTopic, open: OpenTasksByTier, rowOfPrefix: RowOfPrefix): void {
     const { state, onLoaded } = this.#context;
     if (state.topics.has(name)) return;
-    // The row cache may still have the topic's row from before the topic was evicted. If so, the topic must use that
-    // object, because `State.put` compares rows by identity.
+    // Reuses the topic's row if it is still cached, because `State.put` compares rows by identity.
     const cached = state.peek('topic', { topic: name });
     const prefix = state.prefixes.addTopic(name, rowOfPrefix);
     const topic = new Topic(name, prefix, cached === undefined ? row : cached, checkpoints);

@@ -32,10 +32,7 @@ export class WorkingSet {
   /** The bytes of large rows that were loaded since the last wait for memory. */
   #loadedBytes = 0;
   #hasLoadedSlowly = false;
-  /**
-   * Whether the call has given up its cache pin after a slow load. The topic may then be evicted, and the call would
-   * have to repeat that load.
-   */
+  /** Whether a slowly loaded topic may have been evicted again while the call waited for memory. */
   #mayRepeatSlowLoad = false;
 
   /** @param maxBytes the maximum bytes of large rows to load */

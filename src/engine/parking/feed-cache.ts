@@ -68,13 +68,10 @@ export class FeedCache {
   /** An evicted feed keeps its entry, because it may still be reading. */
   readonly #entries = new WeakMap<Feed, Entry>();
   readonly #byPrefix = new PrefixIndex<Feed>();
-  /** The feeds that `of` has taken out of `#byPrefix` during their index read. They return when that read ends. */
+  /** The feeds that get no updates until their index read ends (see `of`). */
   readonly #detached = new Set<Feed>();
   readonly #byKey = new Map<string | undefined, KeyShare>();
-  /**
-   * The feeds that are not reading the index, the least recently used first. Only these feeds count towards `#size`.
-   * `checkRoom` limits the number of the other feeds.
-   */
+  /** The idle feeds (those not reading the index), the least recently used first. Only they count towards `#size`. */
   readonly #order = new LinkedList<Entry>();
   /** The total size of the feeds in `#order`, in topic names. */
   #size = 0;

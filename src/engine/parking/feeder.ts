@@ -33,10 +33,7 @@ const RETRY_MS = 500;
 /** How long a feed keeps searching after the last call that needed it, so that the caller's next call finds a topic. */
 const KEEP_READING_MS = 500;
 
-/**
- * Limits read-ahead, which is reading the index while no lease call waits. A feed does not read ahead if
- * `KNOBS.selections * READ_AHEAD_SHARE` feeds are already pausing between two reads.
- */
+/** Feeds stop reading ahead while this share of `KNOBS.selections` feeds is pausing between two reads. */
 const READ_AHEAD_SHARE = 1 / 4;
 
 type ReadyLog = Pick<Log, 'tier' | 'ready' | 'purgedReady' | 'lane'>;
@@ -154,8 +151,8 @@ export class Feeder {
     this.#calls.set(name, call);
     state.undo.afterDecision(() => this.#calls.set(name, call + 1));
     if (ready.length + named.length < count) this.noteShortage(selection);
-    // Parked and ready topics take turns to come first, call by call. Among the parked topics, those that the call
-    // names and those that feeds have found swap places after every second call.
+    // Alternates which kind of topic comes first, so that no kind starves: ready or parked with each call, and named or
+    // found by a feed with every second call.
     const parked = interleave(call % 4 < 2 ? [named, inLine] : [inLine, named], count);
     return interleave(call % 2 === 0 ? [parked, ready] : [ready, parked], count);
   }
@@ -271,8 +268,7 @@ export class Feeder {
   hasPassedOver(topic: string, log: ReadyLog, shard: number): boolean {
     const lane = this.#searchedLaneOf(topic, log);
     if (lane === null) return false;
-    // No topic should be parked in a shard of `shards.loaded`, so feeds never search there. A parked log in such a
-    // shard has therefore been missed.
+    // Feeds never search a fully loaded shard, so they have missed any parked log there.
     if (this.#engine.shards.loaded.has(shard)) return true;
     return this.#feeds
       .of(topic)

@@ -76,10 +76,7 @@ export function waitingDueAt({ tier, scanCursor, nextId, wakeAt }: Omit<Checkpoi
 }
 
 export class IndexEntries {
-  /**
-   * True while `IndexEntries.update` runs. That method changes no task. So `derived-state.ts` skips `scheduler.update`
-   * for the topics that the method edits, except for parked topics.
-   */
+  /** True while `update` runs. It tells `derived-state.ts` that the current edits change no task. */
   isUpdating = false;
   readonly #engine: Context;
   /** The topics whose `lane` and `timerAt` the next commit brings fully up to date. */

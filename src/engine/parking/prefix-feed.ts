@@ -51,8 +51,8 @@ interface Round {
   /** The prefix that covers all topics that the round may have missed. It is the next round's scope. Null: none. */
   missed: string | null;
   /**
-   * `examined` counts the topics that the round has read. `parked` counts those among them that were parked and
-   * leasable. `parked` is Infinity (unknown) if the round was resumed from a stored position.
+   * How many topics the round has read (`examined`), and how many of those were parked and leasable (`parked`).
+   * `parked` is Infinity (unknown) if the round was resumed from a stored position.
    */
   examined: number;
   parked: number;
@@ -119,10 +119,7 @@ export class Feed {
   readonly #rounds = new Map<number, Round>();
   /** The topics that left the feed's queue with unused turns, usually because they hit a limit. See `rejoin`. */
   readonly #interrupted = new WeakMap<Topic, LineEntry>();
-  /**
-   * The number of unpromising index reads in a row. A read is *promising* if it finds a leasable topic, or leaves
-   * probably leasable topics to the next round.
-   */
+  /** The number of index reads in a row that have seen no sign of a leasable topic. */
   #unpromisingSteps = 0;
   /** Whether the topics that the scan skips as too new are likely to be leasable. `#readPage` loads a few to tell. */
   #areSkippedLeasable = true;
@@ -199,8 +196,7 @@ export class Feed {
         else search.unusable++;
       } else if (topic?.isInDecision) state.undo.afterDecision(() => this.#drop(name));
       else {
-        // Dequeues the topic now, not in `afterDecision`. A cache miss would abort the decision and cancel that
-        // callback. Each rerun would then have to check the same unleasable topics again.
+        // Dequeues the topic at once, so that a rerun of the decision need not check it again.
         this.#drop(name);
         this.#staleRun++;
       }
@@ -297,8 +293,7 @@ export class Feed {
     const { state, scheduler, commits } = engine;
     const round = this.#rounds.get(shard) ?? (await this.#resume(shard));
     const { entries, next } = await this.#readEntries(shard, round, limit);
-    // Records which topics of the page are unparked already, before the page's topics are loaded below. Loading can
-    // unpark more topics, and `round.parked` must still count those as parked.
+    // Notes the unparked topics before the page's topics are loaded, because loading can unpark more of them.
     const unparked = new Set(entries.map(({ topic }) => topic).filter((name) => this.#isUnparked(name)));
     const { earlier = [], skipped = [] } = Object.groupBy(entries, (entry) =>
       this.#skips(round, entry) ? 'skipped' : 'earlier',
@@ -479,10 +474,7 @@ export class Feed {
   }
 }
 
-/**
- * Notes that a round may have missed a topic or prefix, so that the next round scans it. It also widens the scope of
- * the running round, which may still reach that name.
- */
+/** Notes that a round may have missed a topic or prefix. Widens the scope of this round and the next to include it. */
 function noteMissed(round: Round, name: string): void {
   round.missed = commonPrefixOf(round.missed ?? name, name);
   round.scope = commonPrefixOf(round.scope, name);

@@ -53,10 +53,7 @@ interface ShardTimers {
   returnAt: number;
   /** The due timers whose topics are still loading in the background, by their time and topic. */
   readonly loading: Map<string, TimerEntry>;
-  /**
-   * When the latest read of the index began. A resident topic's timer at or before this time counts as fired, even if
-   * the reader has not reached its entry yet.
-   */
+  /** When the latest read of the index began. Resident topics treat their timers up to this time as fired. */
   firedUpTo: number;
   /** The resident topics whose stored timer is at or before `firedUpTo`, and has not been replaced yet. */
   readonly fired: Set<Topic>;
@@ -174,8 +171,7 @@ export class TimerReader {
   willRetry(shard: number): boolean {
     const timers = this.#shards.get(shard);
     if (timers === undefined || !hasSkipped(timers)) return false;
-    // Returns false if nothing is loading and the next step is much further away than the longest retry pause
-    // (`RETURN.mostMs`). That happens if the clock was set back.
+    // A step that is due much later than the longest retry pause is no retry: the clock was set back.
     return (
       timers.loading.size > 0 || (this.#steps.get(shard)?.at ?? NEVER) < this.#engine.env.now() + 5 * RETURN.mostMs
     );

@@ -25,10 +25,7 @@ import {
   stateOf,
 } from '../state/transitions.ts';
 
-/**
- * If a task's `decodedBytes` exceed this, `describeTask` lets other calls run before it parses the content, because
- * parsing blocks the event loop. It yields only if a tenant has called lately (`env.isTenantActive`).
- */
+/** While a tenant is active, `describeTask` lets other calls run before it parses more than this many bytes. */
 const OWN_STEP_BYTES = 512 * 1024;
 
 /** @throws QueueError `task-not-found` */

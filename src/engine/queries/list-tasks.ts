@@ -159,8 +159,7 @@ async function fill(engine: Engine, page: Page, reader: Reader, from: string): P
       return reader.after(rows[last]!);
     }
     at = rows.length < read.rows.length ? reader.after(rows.at(-1)!) : read.next;
-    // Unless the log has ended, adds the requested `count` rather than the number of rows found. Otherwise deleted rows
-    // would cost nothing, and one page could scan any number of deleted ids.
+    // Until the log ends, charges `count`, not the rows found. Otherwise a page could scan any number of deleted ids.
     page.readRows += at === null ? rows.length : count;
   }
   return null;
@@ -359,8 +358,7 @@ function readerOf(engine: Engine, log: Log, order: ListRequest['order'], state: 
   const read: Reader['read'] = async (at, count) => {
     let to = (lastBefore(candidates, Number(at)) ?? -1) + 1;
     while (isHole(to - 1)) to -= ((to - 1) % size) + 1;
-    // Keeps the range small enough for one `readTasks` call. That call would cut a larger range off at its upper end,
-    // and the list would skip the newest tasks of the range.
+    // Keeps the range small enough for one `readTasks` call, which would otherwise drop the newest tasks.
     const from = Math.max(low, to - Math.min(count, rowsWithinBytes(log, Math.max(low, to - count))));
     return { rows: (await between(from, to)).rows.toReversed(), next: from > low ? String(from) : null };
   };

@@ -71,8 +71,8 @@ export class QueryCache {
     if (last !== null && age < CACHE_FACTOR * last.tookMs) return last.found as T;
     entry.next ??= this.#scan(entry, tenant, async () => {
       const found = await (only?.length ? this.#scanningTenants.run(only[0]!, scan) : scan());
-      // Skips the size accounting if the entry was dropped during the scan, or if all callers share it (`only` is
-      // empty). Shared results are few, and refer to no `Topic` objects.
+      // Skips the size accounting for an entry that was dropped meanwhile, and for the few results that all callers
+      // share.
       if (this.#entries.peek(key) !== entry || only?.length === 0) return found;
       // Adds the entry again, because `LRUCache` computes an entry's size only when it is added.
       this.#entries.delete(key);

@@ -29,10 +29,7 @@ const EARLIER = { attempts: 20, withinMs: 12 * HOUR_MS };
  */
 type Step = Sample & { readonly startsAt: number; readonly weight?: number };
 
-/**
- * The summed events of several intervals. Only intervals with attempts set the time range: `from` is the start of the
- * earliest such interval, and `to` the start of the latest.
- */
+/** The summed events of several intervals. `from` and `to` are the starts of the first and last one with attempts. */
 type Work = ScopeEvents & { readonly from: number; readonly to: number };
 
 /**

@@ -27,8 +27,7 @@ export async function waitForTask(
     const found = state.topic(checkTopic(name));
     return isSettledState(stateOf(found, find(state, found, id, env.now()), env.now()));
   };
-  // The second argument (`needsCommit`) skips the wait for a commit if the task is settled. That is safe, because
-  // `getTask` below waits for a commit before the caller gets the answer.
+  // Skips the wait for a commit if the task is settled, because `getTask` below waits for one anyway.
   const check = () => engine.execute(isSettled, (settled) => !settled);
   // The wait checks only the task's state, and `getTask` parses the task afterwards. Otherwise each waiting call would
   // hold a parsed task in memory that no budget counts (Q10).

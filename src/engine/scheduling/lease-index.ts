@@ -103,8 +103,7 @@ export class LeaseIndex {
 
   /** Sums the pinned bytes that each API key holds beyond `most`. With `most` 10, keys with 5 and 12 bytes give 2. */
   pinnedBytesBeyond(most: number): number {
-    // `#beyond` can be too high, because it counts a shared topic once for each key. So the result is capped at
-    // `pinnedBytes - most`, in which each topic counts once.
+    // `#beyond` counts a shared topic once for each key, so the result is capped by the excess of the real total.
     return this.pinnedBytes > most ? Math.min(this.pinnedBytes - most, this.#beyond('bytes', most)) : 0;
   }
 

@@ -48,8 +48,8 @@ interface WaiterEvents {
   /** Runs when a peer was told about a topic's ready tasks. The peer may lease only some of them, or none. */
   toldPeer(topic: Topic): void;
   /**
-   * Runs when `Waiter.serve` returns a promise: the call that `topic` has woken must try again, usually after a read.
-   * After that try, the listener must offer the topic's remaining tasks to other waiters.
+   * Runs when a call that `topic` has woken cannot decide at once, usually because it must read rows. Once it has
+   * decided, the listener must offer the topic to other waiters.
    */
   undecided(topic: Topic, hasLeased: Promise<boolean>): void;
 }
@@ -65,10 +65,7 @@ const ANY_TIER = tierBits(null);
 /** The tiers that a waiter asks for, as a bit set. */
 const tiersOf = ({ request }: Waiter): number => tierBits(request.tiers);
 
-/**
- * An extra bit for the values of `#exhausted`, above the tier bits. It means that `wakeFor` has already woken all
- * waiters of the group, whatever their tiers.
- */
+/** A flag in `#exhausted`: all waiters of the group are woken, whatever their tiers. */
 const ALL_WOKEN = 1 << TIERS;
 
 export class LeaseWaiters {

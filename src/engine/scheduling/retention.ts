@@ -32,10 +32,7 @@ const windowMs = ({ topic }: Log): number => topic.settings.retentionMs / 16;
 const trimTime = (log: Log, { at, spanMs }: TrimMark): number =>
   at + Math.max(spanMs, windowMs(log)) + log.topic.settings.retentionMs;
 
-/**
- * When a settlement extends an open trim mark, the mark's `spanMs` reaches up to this far into the future. The
- * settlements during that time then need not extend the mark again.
- */
+/** An open trim mark is extended up to this far into the future, so that most settlements need not change it. */
 const SPAN_STEP_MS = 10_000;
 const spanUntil = (log: Log, at: number, now: number): number =>
   Math.floor(Math.min(windowMs(log), now - at + SPAN_STEP_MS));
@@ -90,8 +87,7 @@ export class Retention {
   storedMarks(log: Log, now: number): readonly TrimMark[] {
     const text = log.trimMarks ?? (log.completionCursor > log.trimmed ? `[${now},0]` : null);
     if (text === null) return NO_MARKS;
-    // Closes the last trim mark if its time window has ended. If the mark stayed open, the next settlement would move
-    // it to a later time, and its tasks would be deleted late.
+    // Closes the last trim mark if its time window has ended, so that new settlements do not delay its deletions.
     return this.#closed(log, parseMarks(text, now), now);
   }
 

@@ -111,8 +111,7 @@ export class CompletionScanner implements Service {
     const after = progress.afterTopic === '' ? null : progress.afterTopic;
     const startedAt = after === null ? env.now() : progress.startedAt;
     const { rows, next } = await store.checkpoints.page(progress.shard, after, KNOBS.scannerPageRows);
-    // Counts each page except the last as a full page against `rowsPerSecond`. `rows.length` would be too low, because
-    // the store also reads rows that it does not return, such as topic settings.
+    // Charges a full page, because the store also reads rows that it does not return. Only the last page costs less.
     await this.#spend(next === null ? rows.length : KNOBS.scannerPageRows);
     const scannedLogs = await this.#scanLogs(rows.filter(isActive));
     if (scannedLogs.length > 0) await this.#rescuers.rescue(scannedLogs);
@@ -179,8 +178,7 @@ export class CompletionScanner implements Service {
   /** Lets the scan go on after a log whose tasks are unavailable or damaged. Rethrows any other error. */
   #skipUnreadable(log: CheckpointRow, error: unknown): Findings {
     const { engine, warn } = this.#context;
-    // The store throws `not-owner` if large content is missing from another server's log. That is no proof of damage,
-    // because the owner may be deleting the content right now.
+    // `not-owner` means that content is missing from another server's log. That server may be deleting it right now.
     if (isNotOwner(error)) return NO_FINDINGS;
     // A stopping queue closes its store, which is no fault.
     if (engine.scheduler.waiters.isStopped) return NO_FINDINGS;

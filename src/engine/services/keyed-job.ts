@@ -76,10 +76,7 @@ export class KeyedJob implements Service, SystemTimer {
     });
   }
 
-  /**
-   * The two callbacks that the job depends on: the timer of `#retries`, and `#wakeUp` (represented by `this`). The
-   * rescuer checks that neither was lost.
-   */
+  /** The two callbacks that drive the job, for the rescuer to check: the retry timer, and the job's own wake-up. */
   get systemTimers(): readonly SystemTimer[] {
     return [this.#retries, this];
   }

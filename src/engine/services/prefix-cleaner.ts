@@ -18,8 +18,7 @@ export async function cleanPrefix(engine: Engine, prefix: string): Promise<void>
       if (state.get('prefix', { slot: empty.slot })?.version === empty.version) putSlot(engine, empty.slot, FREE_SLOT);
     });
   }
-  // Sets a timer to run `cleanPrefix` again if the empty row still exists. A server that does not own the row sets the
-  // timer too, because that server may become the owner later.
+  // Tries again later if the row still exists. Every server does so, because any of them may own the row by then.
   cleanLater(engine, prefix);
 }
 

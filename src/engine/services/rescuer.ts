@@ -147,8 +147,8 @@ export class Rescuer {
   }
 
   /**
-   * Returns a symptom for each overdue system timer. The symptom's `repair` changes nothing, and only returns whether
-   * the timer is still overdue. If it is, `rescue` restarts all system timers.
+   * Returns a symptom for each overdue system timer. Its `repair` only confirms the fault; `rescue` restarts the
+   * timers.
    */
   #systemTimerSymptoms(): readonly Symptom[] {
     return this.#systemTimers.flatMap(([name, queue]): readonly Symptom[] => {

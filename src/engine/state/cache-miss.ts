@@ -95,8 +95,7 @@ export function forAll<I, R>(items: readonly I[], decide: (item: I, index: numbe
       // Rethrows an error only if no item has missed the cache yet. An item that missed may have left half-done
       // changes, which can make later items fail. A real error occurs again when the decision reruns.
       else if (requests.length === 0) throw error;
-      // Throws the misses collected so far once the decision is too large. Going on would be unbounded work, because
-      // each further item could cost as much as the earlier ones (Q10).
+      // Stops collecting misses once the decision is too large, so that the work stays bounded (Q10).
       else if (error instanceof DecisionTooLargeError) throw new CacheMiss(requests);
       return undefined as never;
     }

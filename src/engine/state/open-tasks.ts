@@ -75,8 +75,8 @@ export class OpenTasks extends Deadlines {
   }
 
   /**
-   * Call it after the log was loaded. If that load had to read many settled tasks, makes the log's next commit
-   * recompute `CheckpointRow.openRanges`, so that later loads skip those tasks.
+   * Call it after the log was loaded. If the load had to read many settled tasks, the log's next commit narrows
+   * `CheckpointRow.openRanges`, so that later loads skip them.
    */
   noteLoad(checkpoint: CheckpointRow): void {
     const read = openRangesOf(checkpoint).reduce((sum, { from, to }) => sum + to - from, 0);

@@ -143,8 +143,7 @@ export class Residents {
   /** Updates the size and the group of a topic that was loaded or changed. */
   update(topic: Topic): void {
     const { isIdle } = topic;
-    // Adds the size of a newly loaded topic to `addedBytes`. `add` cannot do that, because the size includes the
-    // topic's open tasks, which are attached after `add`.
+    // Counts a newly loaded topic in `addedBytes`. Its size is known only now, after its open tasks were attached.
     if (topic.group === null) this.cache.addedBytes += topic.estimatedBytes + topic.prefix.chainBytes;
     topic.lastCommit = this.cache.commits + 1;
     if (!isIdle && (topic.hasLeases || topic.damage !== null)) this.#move(topic, 'pinned');

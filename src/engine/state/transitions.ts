@@ -244,16 +244,16 @@ function settlePointers(state: State, task: AnyTask, now: number): void {
   const topic = state.topic(task.topic);
   const { settings } = topic;
   invariant(task.keepUntil !== null, task, 'a settled task has no retention');
-  // The task's `message` rows must last as long as callers can read the task. A dead letter (status `ready`) expires at
-  // `task.keepUntil`, and stays readable for another `retentionMs`.
+  // The task's `message` rows must last as long as callers can read the task. For a dead letter, that is until its
+  // expiry (`keepUntil`) plus the retention.
   const foundUntil = task.keepUntil + (task.status === 'ready' ? settings.retentionMs : 0);
   for (const pointer of pointersOf(state, task)) {
     // If the task was a dead letter, its pointer has a `settledAt` already. Keeping that time prevents the dedup window
     // from restarting.
     const settledAt = pointer.settledAt ?? now;
     const windowMs = task.messageId === null || isByUid(pointer) ? 0 : dedupWindowOf(task.messageId, settings);
-    // A pointer with `heldBy` must not expire: it records that an earlier task with this message id has not ended.
-    // `endHold` sets the expiry later.
+    // Keeps the pointer while an earlier task with this message id has not ended (`heldBy`). `endHold` sets the
+    // pointer's expiry later.
     const keepUntil = windowMs === null || pointer.heldBy !== null ? null : Math.max(settledAt + windowMs, foundUntil);
     const generation = !isByUid(pointer) && hasSurvived(topic, pointer, task) ? topic.generation : pointer.generation;
     state.put('message', pointer, changed(pointer, { settledAt, keepUntil, generation }));

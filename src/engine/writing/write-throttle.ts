@@ -151,8 +151,8 @@ function writeOf(state: State): Write | null {
   if (bytes <= turnBytes() && !changedRows.some(task === undefined ? isInsert : addsData)) return null;
   const row = (change.after ?? change.before)!;
   const topic = 'topic' in row ? row.topic : state.firstTopic;
-  // Appends a newline to the name if the decision changes no task, which gives it a separate queue. So a call that
-  // pauses a topic does not wait behind the topic's enqueues.
+  // A decision that changes no task gets a separate queue (the name ends with a newline). So a call that pauses a topic
+  // does not wait behind the topic's enqueues.
   return { topic: task === undefined ? `${topic}\n` : topic, bytes };
 }
 
