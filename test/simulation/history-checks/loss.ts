@@ -72,13 +72,6 @@ function mayHave(facts: Facts, attempt: EnqueueAttempt, id: string): boolean {
     case 'doubtful':
       return true;
     case 'known':
-      // Accepts any id if the call lasted at least the task's `delayMs`. In that time, the server may have stored the
-      // task, and a worker may have run it. The answer may then name another task with the same message id.
-      if (
-        attempt.call.ended!.clock >=
-        attempt.call.began.clock + (attempt.sent.input.delayMs ?? Number.POSITIVE_INFINITY)
-      )
-        return true;
       // The answer named an existing task. That task has this enqueue's payload in two cases: the enqueue replaced the
       // task, or another try of the same enqueue created the task and lost its answer.
       return (
