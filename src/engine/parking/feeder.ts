@@ -223,8 +223,6 @@ export class Feeder {
   /**
    * Decides whether to unpark a leasable topic at once, before a feed reaches it. The topic would overtake other parked
    * topics. That is acceptable only if one of the topic's feeds lacks work, or knows that few topics are parked.
-   *
-   * A topic with unused turns first returns to the queue of the feed that it has left (`Feed.rejoin`).
    */
   admits(topic: Topic): boolean {
     const feeds = this.#feedsMissing(topic).filter((feed) => !feed.rejoin(topic));

@@ -200,8 +200,7 @@ export class Rescuer {
     ] as const;
     return kinds.flatMap(([what, job, queue, at]): readonly Symptom[] => {
       const timer = queue.get(topic.name);
-      // Reports a symptom if the work or its timer is overdue. Both are checked, because a busy topic can keep
-      // postponing the work while its timer is lost.
+      // Checks the timer as well as the work. In a busy topic, each settlement can move `at` into the future.
       if (at === null || !isOverdue(Math.min(at, timer?.at ?? at), env.now()) || job.has(topic.name)) return [];
       const repair = (): void => {
         queue.clear(topic.name);

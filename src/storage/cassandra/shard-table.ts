@@ -363,8 +363,7 @@ export class ShardTable {
     });
     const wasApplied = async (): Promise<boolean> => {
       const found = await this.#read(true);
-      // Checks every shard, because one match does not prove that this batch was applied. A peer that fences some of
-      // the same shards writes identical values to them (see `#fenceHandOvers`).
+      // Checks every shard, because a peer's `#fenceHandOvers` may have given some of them the same values.
       return shards.every(
         (one) => found[one.shard]!.owner === owner && found[one.shard]!.since === (sinceOf?.(one) ?? since),
       );

@@ -40,11 +40,7 @@ export const RETENTION_MS = 300_000;
 export const LEASE_GRACE_MS = 10_000;
 /** A lease that is overdue by more than this expires at a new owner without waiting for `LEASE_GRACE_MS`. */
 export const ABANDONED_MS = 3_600_000;
-/**
- * How far the servers' clocks may differ. It equals `JUMP_MS`: a server treats any larger clock change as a jump
- * (`database-clock.ts`). If the clocks of all database nodes jump, the servers follow one by one. So `checkRecovery`
- * adds the range of those jumps to this limit.
- */
+/** How far the servers' clocks may differ, unless a clock jumps. It equals `JUMP_MS` of `database-clock.ts`. */
 export const CLOCK_SPREAD_MS = 2_000;
 /** Longer than the longest `writeBehindMs` that a run can draw. */
 export const WRITE_BEHIND_MS = 5_000;

@@ -32,9 +32,8 @@ const RECONNECT_MS = { first: 250, most: 500 } as const;
 /** The maximum number of attempts for a read or an unconditional write. */
 const ATTEMPTS = 3;
 /**
- * The client retries a request only within this time after the first attempt. Attempts take longer only if the process
- * was paused, and peers may have fenced this server during the pause. A late retry could then restore deleted rows. So
- * the request fails instead, which makes `Journal.whileOpen` check for a fence before the next write.
+ * The client retries a request only within this time after the first attempt. A later retry means that the process was
+ * paused. Peers may have fenced this server meanwhile, and a fenced server must not write.
  */
 const RETRY_WITHIN_MS = ATTEMPTS * CALL_MS;
 /** The maximum number of concurrent requests. The driver refuses more than 2,048 on one connection. */
