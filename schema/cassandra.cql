@@ -81,6 +81,7 @@ CREATE TABLE IF NOT EXISTS ebbmark.checkpoint (
   leased_at bigint,                    -- The time of the last lease, for the topic's limits.
   settled_at bigint,                   -- The time of the last settlement, for the topic's limits.
   last_lease_call bigint,              -- The number of the topic's last lease call that took a task of this log.
+  created_at bigint,                   -- When the log got its first task. Null: unknown.
   lane bigint,                         -- The lane in the active index: the tier of the waiting tasks, or 12. Null: the log is idle.
   listed_at bigint,                    -- When the log entered its lane.
   timer_at bigint,                     -- The entry in the timer index: the owner loads the topic at this time. Null: never.

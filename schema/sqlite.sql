@@ -76,6 +76,7 @@ CREATE TABLE checkpoint (
   leased_at INTEGER,                   -- The time of the last lease, for the topic's limits.
   settled_at INTEGER,                  -- The time of the last settlement, for the topic's limits.
   last_lease_call INTEGER NOT NULL,    -- The number of the topic's last lease call that took a task of this log.
+  created_at INTEGER,                  -- When the log got its first task. Null: unknown.
   lane INTEGER,                        -- The lane in the active index: the tier of the waiting tasks, or 12. Null: the log is idle.
   listed_at INTEGER,                   -- When the log entered its lane.
   timer_at INTEGER,                    -- The entry in the timer index: the owner loads the topic at this time. Null: never.

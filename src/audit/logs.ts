@@ -142,7 +142,7 @@ export async function checkCheckpointExists(audit: Audit, topic: string, tier: n
   const row: CheckpointRow = {
     ...{ topic, tier, version: 1, ...NO_CURSORS, ...NO_COUNTS },
     ...{ leasedAt: null, settledAt: null, openRanges: null, trimMarks: null },
-    ...{ lastLeaseCall: 0, lane: null, listedAt: null, timerAt: null },
+    ...{ lastLeaseCall: 0, createdAt: null, lane: null, listedAt: null, timerAt: null },
   };
   audit.report('missing-checkpoint', { topic, tier }, 'it has no row', null);
   await audit.repair({ table: 'checkpoint', before: null, after: row });

@@ -72,7 +72,7 @@ export const KNOBS = {
    * scan finds them. Otherwise new topics with ascending names could prolong one scan for ever.
    */
   listedLaterMs: 10_000,
-  /** If a feed skips all topics of an index page, it may read the next page in the same step, up to this many pages. */
+  /** How many pages in a row a feed or the completion scanner reads, while it skips all their topics as too new. */
   skippedPages: 32,
   /** At least this many empty feeds fit into the feeder's cache. A feed searches one prefix for parked topics. */
   selections: 2_000,

@@ -86,6 +86,7 @@ const DEFINITIONS = {
       leasedAt: ['integer?', "The time of the last lease, for the topic's limits."],
       settledAt: ['integer?', "The time of the last settlement, for the topic's limits."],
       lastLeaseCall: ['integer', "The number of the topic's last lease call that took a task of this log."],
+      createdAt: ['integer?', 'When the log got its first task. Null: unknown.'],
       lane: ['integer?', 'The lane in the active index: the tier of the waiting tasks, or 12. Null: the log is idle.'],
       listedAt: ['integer?', 'When the log entered its lane.'],
       timerAt: ['integer?', 'The entry in the timer index: the owner loads the topic at this time. Null: never.'],

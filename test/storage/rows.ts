@@ -66,6 +66,7 @@ export const log = (topic: string, tier: number): CheckpointRow => ({
   largeBytes: 5_000,
   largeUntil: 1,
   lastLeaseCall: 8,
+  createdAt: 9,
   lane: tier,
   listedAt: 1_700_000_000_005,
   timerAt: 1_700_000_000_025,

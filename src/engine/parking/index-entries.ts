@@ -168,6 +168,7 @@ export class IndexEntries {
   #updateTopic(topic: Topic, now: number, isExact: boolean): void {
     const wasActive = topic.logs.some(isListed);
     for (const log of topic.logs) {
+      if (log.isNew && log.isActive) this.#engine.state.edit(log).createdAt = now;
       if (isExact) this.#clampTimes(log, now);
       this.#updateLane(log, now, isExact);
       this.#updateTimer(log, now, isExact);

@@ -13,6 +13,7 @@
 import type { ScannerOptions } from '../../api/environment.ts';
 import { MAX_PAYLOAD_BYTES, SCANNER } from '../../core/bounds.ts';
 import { KNOBS } from '../../core/knobs.ts';
+import type { CheckpointPage } from '../../storage/checkpoint-walk.ts';
 import {
   type DelayedPage,
   PartitionUnavailableError,
@@ -106,13 +107,11 @@ export class CompletionScanner implements Service {
 
   async #scanPageOf(progress: ScannerRow): Promise<void> {
     const { engine, run } = this.#context;
-    const { store, env } = engine;
+    const { env } = engine;
     this.#pageRows = 0;
     const after = progress.afterTopic === '' ? null : progress.afterTopic;
-    const startedAt = after === null ? env.now() : progress.startedAt;
-    const { rows, next } = await store.checkpoints.page(progress.shard, after, KNOBS.scannerPageRows);
-    // Charges a full page, because the store also reads rows that it does not return. Only the last page costs less.
-    await this.#spend(next === null ? rows.length : KNOBS.scannerPageRows);
+    const startedAt = after === null ? env.now() : Math.min(progress.startedAt, env.now());
+    const { rows, next } = await this.#readPage(progress.shard, after, startedAt);
     const scannedLogs = await this.#scanLogs(rows.filter(isActive));
     if (scannedLogs.length > 0) await this.#rescuers.rescue(scannedLogs);
     // After a slice's last page, checks this server for lost timers. This covers a server that has schedules, but no
@@ -132,6 +131,29 @@ export class CompletionScanner implements Service {
       }),
     );
     engine.counters.scannedRows += this.#pageRows;
+  }
+
+  /**
+   * Reads the next checkpoints of a pass. Logs that were created after `startedAt` are left to the next pass, and cost
+   * no budget. Otherwise a steady stream of new topics could keep the pass from ever ending.
+   */
+  async #readPage(slice: number, after: string | null, startedAt: number): Promise<CheckpointPage> {
+    const { store, env, loader } = this.#context.engine;
+    const isOld = ({ createdAt }: CheckpointRow) =>
+      createdAt === null || createdAt <= startedAt || createdAt > env.now();
+    for (let [from, pages] = [after, 1]; ; pages++) {
+      const { rows, next } = await store.checkpoints.page(slice, from, KNOBS.scannerPageRows);
+      const old = rows.filter(isOld);
+      const isAllNew = rows.length > 0 && old.length === 0;
+      if (!isAllNew) {
+        // A page before the last costs its full size, because the store also reads rows that it does not return.
+        const readRows = next === null ? rows.length : KNOBS.scannerPageRows;
+        await this.#spend(readRows - (rows.length - old.length));
+      }
+      if (!isAllNew || next === null || pages === KNOBS.skippedPages) return { rows: old, next };
+      from = next;
+      await loader.yieldIfTurnIsLong('');
+    }
   }
 
   /**

@@ -59,6 +59,7 @@ export class Log {
   readonly leasedAt: number | null = null;
   readonly settledAt: number | null = null;
   readonly lastLeaseCall: number = 0;
+  readonly createdAt: number | null = null;
   readonly lane: number | null = null;
   readonly listedAt: number | null = null;
   readonly timerAt: number | null = null;
@@ -156,6 +157,7 @@ export class Log {
       leasedAt: this.leasedAt,
       settledAt: this.settledAt,
       lastLeaseCall: this.lastLeaseCall,
+      createdAt: this.createdAt,
       lane: this.lane,
       listedAt: this.listedAt,
       timerAt: this.timerAt,

@@ -55,6 +55,25 @@ test('on Cassandra, the budget also covers topics that have only settings', () =
   });
 });
 
+test.each([
+  ['ascending', (index: number) => index],
+  ['descending', (index: number) => 99_999 - index],
+  ['scattered', (index: number) => (index * 7_919) % 100_000],
+])('new topics with %s names do not prolong a pass, and the next pass reads them', async (_order, numberOf) => {
+  const { server, queue } = await serverWith(500);
+  await queue.enqueue('z', { payload: 0 });
+  await server.pass(10_000);
+  const nameOf = (index: number) => `u/${String(numberOf(index)).padStart(5, '0')}`;
+  for (let second = 0; second < 16; second++) {
+    await server.pass(1_000);
+    await queue.enqueueMany(Array.from({ length: 200 }, (_, at) => ({ topic: nameOf(200 * second + at), payload: 0 })));
+  }
+  expect((await queue.cursors('z')).scanner.lastPass).not.toBeNull();
+  const { scannedRows } = queue.status();
+  await server.pass(SCANNER.intervalMs + 120_000);
+  expect(queue.status().scannedRows - scannedRows).toBeGreaterThanOrEqual(3 * (501 + 16 * 200));
+});
+
 test('a pass goes on after a restart where it was', async () => {
   const server = await serverWith(1_000);
   await server.pass(25_000);
