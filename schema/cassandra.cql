@@ -207,10 +207,10 @@ CREATE TABLE IF NOT EXISTS ebbmark.scanner (
   part bigint,                         -- Always 0: the table is one partition.
   shard bigint,                        -- The shard, and the number of its slice.
   version bigint,                      -- 1 for a new row. Each change adds 1.
-  after_topic text,                    -- The running pass goes on after this topic. Empty: no pass is running.
-  started_at bigint,                   -- When the running pass began.
-  last_started_at bigint,              -- When the last complete pass began. Null: no pass is complete.
-  last_finished_at bigint,             -- When the last complete pass ended.
+  after_topic text,                    -- The running pass goes on after this topic. Empty: no pass is in this slice.
+  started_at bigint,                   -- When the pass began that has visited this slice last, or is visiting it.
+  last_started_at bigint,              -- When the last pass began that has finished this slice. Null: none has.
+  last_finished_at bigint,             -- When that pass finished this slice.
   repairs text,                        -- The repairs of all passes, as JSON: a count for each kind.
   last_repair_at bigint,               -- The time of the last repair. Null: there was none.
   PRIMARY KEY ((part), shard)

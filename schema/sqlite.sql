@@ -223,10 +223,10 @@ CREATE TABLE round (
 CREATE TABLE scanner (
   shard INTEGER NOT NULL,              -- The shard, and the number of its slice.
   version INTEGER NOT NULL,            -- 1 for a new row. Each change adds 1.
-  after_topic TEXT NOT NULL,           -- The running pass goes on after this topic. Empty: no pass is running.
-  started_at INTEGER NOT NULL,         -- When the running pass began.
-  last_started_at INTEGER,             -- When the last complete pass began. Null: no pass is complete.
-  last_finished_at INTEGER,            -- When the last complete pass ended.
+  after_topic TEXT NOT NULL,           -- The running pass goes on after this topic. Empty: no pass is in this slice.
+  started_at INTEGER NOT NULL,         -- When the pass began that has visited this slice last, or is visiting it.
+  last_started_at INTEGER,             -- When the last pass began that has finished this slice. Null: none has.
+  last_finished_at INTEGER,            -- When that pass finished this slice.
   repairs TEXT NOT NULL,               -- The repairs of all passes, as JSON: a count for each kind.
   last_repair_at INTEGER,              -- The time of the last repair. Null: there was none.
   PRIMARY KEY (shard)

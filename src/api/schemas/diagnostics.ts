@@ -224,7 +224,7 @@ export const ScannerStatus = Strict(
     lastPass: Nullable(
       Strict(
         { startedAt: Time(), finishedAt: Time() },
-        'The scanner has read each checkpoint between these times. Null: it has not finished a pass yet.',
+        'Between these times, the scanner has read each checkpoint that existed at the start. Null: it has not finished a pass yet.',
       ),
     ),
     repairs: Strict(

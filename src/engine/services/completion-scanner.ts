@@ -1,7 +1,7 @@
 /**
  * The completion scanner is a slow walk over the checkpoint table. For each active log, it reads the tasks between the
  * completion cursor and the scan cursor. It finds stalled tasks, stuck cursors, and logs that the indexes lack. The
- * table is divided into *slices*, as many as there are shards. A *pass* is one walk through a slice.
+ * table is divided into *slices*, as many as there are shards. A *pass* is one walk through all slices of a server.
  *
  * Timers and wake-ups normally keep tasks moving, but they live in memory, and a bug can lose one. The scanner reads
  * only the store, so it still finds the overdue work. See docs/adr/0012-the-completion-scanner.md.
@@ -92,11 +92,12 @@ export class CompletionScanner implements Service {
    */
   async #scanNextPage(): Promise<number> {
     const { engine, run } = this.#context;
-    const [slice] = (await run(() => ownedSlices(engine))).toSorted((a, b) => this.#dueAt(a) - this.#dueAt(b));
+    const slices = await run(() => ownedSlices(engine));
+    const [slice] = slices.toSorted((a, b) => this.#dueAt(a) - this.#dueAt(b));
     const waitMs = slice === undefined ? this.#options.intervalMs : this.#dueAt(slice) - engine.env.now();
     if (slice === undefined || waitMs > 0) return waitMs;
     try {
-      await this.#scanPageOf(slice);
+      await this.#scanPageOf(slice, passStartOf(slice, slices, engine.env.now()));
       this.#failedAt.delete(slice.shard);
       return 0;
     } catch (error) {
@@ -105,12 +106,11 @@ export class CompletionScanner implements Service {
     }
   }
 
-  async #scanPageOf(progress: ScannerRow): Promise<void> {
+  async #scanPageOf(progress: ScannerRow, startedAt: number): Promise<void> {
     const { engine, run } = this.#context;
     const { env } = engine;
     this.#pageRows = 0;
     const after = progress.afterTopic === '' ? null : progress.afterTopic;
-    const startedAt = after === null ? env.now() : Math.min(progress.startedAt, env.now());
     const { rows, next } = await this.#readPage(progress.shard, after, startedAt);
     const scannedLogs = await this.#scanLogs(rows.filter(isActive));
     if (scannedLogs.length > 0) await this.#rescuers.rescue(scannedLogs);
@@ -256,6 +256,16 @@ export class CompletionScanner implements Service {
     this.#pageRows += rows;
     return this.#context.sleep((rows * 1000) / this.#options.rowsPerSecond);
   }
+}
+
+/**
+ * Returns the start time of the pass to which a slice's next page belongs. All slices share that time: a slice joins
+ * the latest pass, and begins a new one only if it has already taken part in the latest.
+ */
+function passStartOf(slice: ScannerRow, slices: readonly ScannerRow[], now: number): number {
+  if (slice.afterTopic !== '') return Math.min(slice.startedAt, now);
+  const latest = Math.max(...slices.map(({ startedAt }) => startedAt));
+  return slice.startedAt < latest ? Math.min(latest, now) : now;
 }
 
 /**

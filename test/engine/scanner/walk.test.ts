@@ -74,6 +74,17 @@ test.each([
   expect(queue.status().scannedRows - scannedRows).toBeGreaterThanOrEqual(3 * (501 + 16 * 200));
 });
 
+test('on Cassandra, new topics do not prolong a pass from one slice to the next', () => {
+  const budgets = { ...ROOMY.budgets, recordsHistory: false, scanner: SCANNER };
+  return inCluster({ ...ROOMY, shards: 16, servers: 1, budgets }, async ({ queue, loop }) => {
+    const add = (topics: readonly string[]) => queue.enqueueMany(topics.map((topic) => ({ topic, payload: 0 })));
+    await add(namesOf('old/', 100));
+    await loop.sleep(10_000);
+    for (let second = 0; second < 40; second++) await Promise.all([add(namesOf(`${second}/`, 30)), loop.sleep(1_000)]);
+    expect((await queue.cursors('old/0000')).scanner.lastPass).not.toBeNull();
+  });
+});
+
 test('a pass goes on after a restart where it was', async () => {
   const server = await serverWith(1_000);
   await server.pass(25_000);

@@ -287,7 +287,9 @@ class ScannerStatusRepairs(Model):
 @dataclass(frozen=True, kw_only=True)
 class ScannerStatus(Model):
     last_pass: ScannerStatusLastPass | None
-    """The scanner has read each checkpoint between these times. None: it has not finished a pass yet."""
+    """Between these times, the scanner has read each checkpoint that existed at the start. None: it has not finished a
+    pass yet.
+    """
     repairs: ScannerStatusRepairs
     """The repairs of all passes. Each repair points to a bug or to a damaged store."""
     last_repair_at: datetime | None
