@@ -145,10 +145,8 @@ export class FailureDetector {
   }
 
   /**
-   * Aborts the RPCs to peers that are no longer alive: at once if the peer was unreachable, and otherwise after
-   * `PEER_TIMEOUT_MS`. A peer that was still reachable has probably stopped gracefully, and its last answers may be in
-   * transit. Those answers may hold leased tasks. After an early abort, no worker would get the tasks, and the stopped
-   * peer could not release them.
+   * Aborts the RPCs to peers that are no longer alive. A peer that was still reachable gets `PEER_TIMEOUT_MS` first: it
+   * has probably stopped gracefully, and its last answers may hold leased tasks.
    */
   #disconnectGone(aliveBefore: readonly Server[]): void {
     const now = this.#env.monotonic();

@@ -83,7 +83,6 @@ export class HttpPeerTransport implements PeerTransport {
       const { code = '', syscall } = error as NodeJS.ErrnoException;
       this.#logTlsFault(state, address, String(code));
       // If a socket read or write failed, the connection was open, so the peer may have received the request.
-      // `NEVER_SENT` alone cannot tell, because an open connection can also fail with a code such as EHOSTUNREACH.
       const wasSent = syscall === 'read' || syscall === 'write' || !NEVER_SENT.test(code);
       throw new PeerUnreachableError(`${address} gave no answer`, wasSent, error);
     } finally {

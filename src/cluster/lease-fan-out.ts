@@ -28,7 +28,7 @@ export interface Source extends WatchedPeer {
   lease(request: LeaseRequest): Promise<readonly LeasedTask[]>;
   /** The number of ready tasks in each tier. An empty list: the server has none, or the call has failed. */
   readyNow(request: LeaseRequest): Promise<readonly number[]>;
-  /** The peer's highest tier with ready tasks. Set only if that tier is known to have enough tasks to fill a call. */
+  /** The peer's highest tier with ready tasks, if that tier is known to fill a call. Otherwise null or absent. */
   readonly backlogTier?: number | null;
 }
 
@@ -115,9 +115,8 @@ export class LeaseFanOut {
   /** Counts the calls of `changed`. A lease call compares this value to detect a change of owners while it runs. */
   #changes = 0;
   /**
-   * The total heap size of the tasks that lease calls have collected, and hold while they ask another server for more.
-   * While this total exceeds `KNOBS.decodingBytes`, a call that holds large tasks returns them without asking more
-   * servers (Q10).
+   * The heap size of the tasks that lease calls hold while they ask another server. Above `KNOBS.decodingBytes`, a call
+   * with large tasks returns them without asking more servers (Q10).
    */
   #heldBytes = 0;
 
@@ -140,9 +139,8 @@ export class LeaseFanOut {
     try {
       return await this.#running.track(this.#lease(request, selection, isStopped));
     } finally {
-      // Keeps the watches (long polls at peers) open only if the topics have several owners. The next call can then
-      // skip the peers without tasks. With a single owner, an open watch could delay a task: the owner might report the
-      // task to this server, where no call waits, instead of to a server where a worker waits.
+      // If the topics have several owners, keeps the watches open, so that the next call can skip peers without tasks.
+      // With a single owner, an open watch would only divert wake-ups from servers where workers wait.
       const hasManyOwners = !isStopped() && selection.isWatched && countOf(this.#sourcesOf(request)) > 1;
       this.#selections.leave(selection, hasManyOwners);
     }
@@ -162,11 +160,8 @@ export class LeaseFanOut {
     const key = isPrefetchOnly(request) ? `${selection.key} ahead` : selection.key;
     for (;;) {
       const [{ isHere, others }, changes] = [this.#sourcesOf(request), this.#changes];
-      // A watch can report a peer's new task late. So a call normally asks all peers directly before it returns empty
-      // (`asksAll`). It relies on the watches alone (`trustsReports`) in two cases:
-      // - The call waits long enough to receive a late report.
-      // - A long poll follows this call (`precedesWait`), and receives the late report. This needs several owners,
-      //   because only then do the watches stay open between calls.
+      // A watch can report a task late. So before a call returns empty, it asks all peers directly, unless a late
+      // report would still reach the worker: this call waits long, or a long poll follows and the watches stay open.
       const trustsReports = waitMs >= TRUSTED_WAIT_MS || (precedesWait && countOf({ isHere, others }) > 1);
       const asksAll = !trustsReports && this.#env.monotonic() - startedAt >= waitMs;
       const asked = asksAll ? others : others.map((source) => unlessQuiet(source, selection.watchAt(source)));
@@ -245,9 +240,7 @@ export class LeaseFanOut {
     for (let tier = TIERS - 1; tier >= 0; tier--) {
       round.tier = tier;
       const withTasks = sources.map((source, index) => (ready[index]![tier] ? source : null));
-      // Asks for this tier and all higher tiers, although the loop has already passed the higher tiers. The counts in
-      // `ready` can omit a topic that was at its rate or concurrency limit. If that topic allows a lease by now, its
-      // tasks in higher tiers must come first (Q7).
+      // Includes the higher tiers again. A rate-limited topic there may have become leasable since the count (Q7).
       const fromTier = { ...request, priorities: (request.priorities ?? ALL_TIERS).filter((other) => other >= tier) };
       const expected = ready.reduce((sum, counts) => sum + (counts[tier] ?? 0), round.tasks.length);
       for (const source of this.#rotate(round, withTasks)) {
@@ -259,15 +252,12 @@ export class LeaseFanOut {
         if (await this.#takeFrom(round, source, fromTier)) return;
         if (round.tasks.length > before) leasedFrom.add(source);
       }
-      // Stops if the call got fewer tasks than the servers had counted. A server may have withheld a task that is too
-      // large or must not be prefetched, and tasks of lower tiers must not overtake that task.
-      // Exception: the call continues if it has no task yet and is not prefetch-only. The worker then has capacity to
-      // run a task now, and would otherwise stay idle.
+      // Stops if a server may have withheld a task, because lower tiers must not overtake it. But a call goes on if its
+      // worker would otherwise stay idle.
       if (round.tasks.length < expected && (round.tasks.length > 0 || isPrefetchOnly(request))) return;
       if (!cutOffAt.includes(tier)) continue;
-      // Each server counts from the highest tier down, and stops when its total reaches `max`. At least one server
-      // stopped in this tier, so its lower tiers are unknown. Continuing without those counts could break the priority
-      // order. So a call that has tasks returns them. A call without tasks asks the servers to count the lower tiers.
+      // A server's count reached `max` in this tier, so its lower tiers are unknown. A call with tasks returns them. A
+      // call without tasks asks the servers to count the lower tiers.
       const priorities = (request.priorities ?? ALL_TIERS).filter((other) => other < tier);
       if (round.tasks.length > 0 || priorities.length === 0) return;
       const unknown = sources.map((source) =>
@@ -326,11 +316,8 @@ export class LeaseFanOut {
   }
 
   /**
-   * Releases tasks that a call has leased but cannot deliver, and makes the next call begin at a random server.
-   *
-   * Without the random start, these two steps could repeat for ever, and starve a rate-limited topic on server B (Q8):
-   * 1. A call leases from A, then from B. B's tasks use up the rate limit, but are released because the answer is full.
-   * 2. The next call begins at B, but gets no task there, because the rate limit is used up.
+   * Releases tasks that a call has leased but cannot deliver, and makes the next call begin at a random server. With a
+   * fixed rotation, the tasks of one server could be released every time, and starve (Q8).
    */
   #release(round: Round, tasks: readonly LeasedTask[]): void {
     if (tasks.length === 0) return;

@@ -177,9 +177,7 @@ export class Membership {
 
   /** Replaces the session after its journal was closed. */
   async #rejoin(members: ShardManager): Promise<void> {
-    // `members` is the shard manager that found its journal closed. Returns if that manager belongs to an old session,
-    // or to a session that is still starting. A starting session still rejoins later: its next heartbeat finds the
-    // journal closed, and calls `#rejoin` again.
+    // Ignores a call from an old or a starting session. A starting session calls again at its next heartbeat.
     if (members !== this.session?.members || this.isStopped) return;
     const { keyspace, queue } = this.session;
     this.#isRejoining = true;
@@ -246,9 +244,8 @@ export class Membership {
   async #leave(graceMs = PEER_TIMEOUT_MS): Promise<void> {
     const { keyspace, queue, members, store } = this.joined;
     members.stop();
-    // Aborts all RPCs if the engine is still busy after `graceMs`. The engine may be waiting for a dead peer, and the
-    // failure detector, which would end that wait, has stopped. After such an abort, `notifyPeers` below sends nothing,
-    // and the peers find the free shards at their next poll.
+    // Aborts all RPCs if the engine is still busy after `graceMs`, because it may be waiting for a dead peer. The peers
+    // then get no notice of the stop, and find the free shards at their next poll.
     const cancel = this.env.timer(Math.max(0, graceMs), () => {
       if (queue.isBusy) this.peers.close().catch(() => {});
     });

@@ -18,10 +18,7 @@ import { retryMs } from './triggered-job.ts';
 /** The age at which an unanswered long poll at a peer counts as lost: its wait, plus the time-out of an RPC. */
 const overdueMs = (): number => KNOBS.peerPollMs + PEER_TIMEOUT_MS;
 
-/**
- * The unit of `Selection.cost`. A watch costs the length of its filter as JSON, divided by this number and rounded up.
- * For example, a filter of 600 characters costs 3. So a long list of topics costs more.
- */
+/** In `Selection.cost`, a watch costs the length of its filter divided by this number, rounded up. */
 const CHARACTERS_PER_WATCH = 256;
 /**
  * Caps `Selection.cost` at this fraction of `KNOBS.idleWatches`. So even a selection with a huge list of topics fits

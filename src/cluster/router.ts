@@ -208,11 +208,8 @@ export class Router {
       if (isLong && swapSignal(method, args)[1]?.reason === UNWANTED) throw UNWANTED;
       const mayRetry = !this.#self.isStopped || (method === 'settle' && this.#self.isDraining);
       if (!mayRetry) return fail(new QueueError('shutting-down'));
-      // Gives up when one outage (a time without an owner that answers) has lasted `ownerWaitMs`. A long poll or bulk
-      // call can outlast several outages, and each outage gets the full time. For such a call, a failed attempt starts
-      // a new outage if both of these hold, which suggests that a working owner served the attempt for a while:
-      // - The owners changed between the previous outage's first attempt and this attempt.
-      // - This attempt ran longer than `PEER_TIMEOUT_MS`.
+      // Gives up when the topic has had no working owner for `ownerWaitMs`. A long poll or bulk call can outlast
+      // several outages. So the time starts again if the owners have changed and this attempt ran for a while.
       const wasServed = isLong && env.monotonic() - startedAt > PEER_TIMEOUT_MS;
       if (outage === null || (wasServed && ownerChanges > outage.ownerChanges))
         outage = { since: env.monotonic(), ownerChanges };

@@ -30,9 +30,8 @@ export function plan(
   for (const { owner } of shards) if (counts.has(owner!)) counts.set(owner!, counts.get(owner!)! + 1);
   const leastLoaded = () => [...counts].reduce((a, b) => (b[1] < a[1] ? b : a));
   const mostLoaded = () => [...counts].reduce((a, b) => (b[1] > a[1] ? b : a));
-  // Failover comes first: while some shards have no live owner, a server takes its part of those shards, and gives none
-  // away. The exception is a server that is not in `owners`, for example because it is cut off. Such a server goes on
-  // to the code below, so it can give its shards away even while a failover is stuck.
+  // Failover comes first: while some shards have no live owner, a server takes its part of those, and gives none away.
+  // Only a server that may not own shards, such as a cut-off one, still gives its shards away.
   if (free.length > 0 && owners.includes(self)) {
     const mine: Shard[] = [];
     for (const shard of free) {
@@ -47,10 +46,8 @@ export function plan(
   // The loop gives shards away from the end of this list, so shard 0 goes last. Moving shard 0 costs the most, because
   // it also holds the schedules, the API keys and the settings of prefixes.
   const own = shards.filter(({ owner }) => owner === self);
-  // Simulates the moves of all servers, one shard at a time, but records only this server's moves in `give`.
-  // Example: A and B have 16 shards each, and C joins. If A and B ignored each other's moves, each would give C 8
-  // shards instead of about 5. The drawback: if A cannot give its shards away, B does not give more, so the shares
-  // stay uneven.
+  // Simulates the moves of all servers, one shard at a time, but records only this server's moves in `give`. Example: A
+  // and B have 16 shards each, and C joins. Planning alone, each would give C 8 shards instead of about 5.
   while (own.length > 0) {
     // If this server may not own shards, it is missing from `counts`. It then gets an infinite load, so that it gives
     // all its shards away.

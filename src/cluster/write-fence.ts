@@ -69,9 +69,8 @@ export class WriteFence {
   }
 
   /**
-   * Builds an RPC's fencing data: the current epoch, and the floors (the lowest epochs that the peer may still accept).
-   * A ping carries the floors of all API keys. Any other call carries only the floor of its own key. Both kinds also
-   * carry `#commonFloor`.
+   * Builds an RPC's `Stamp`. A ping carries the floors of all API keys, and any other call only that of its own key.
+   * Both also carry `#commonFloor`.
    */
   stamp(key: string, isPing: boolean): Stamp {
     const floors: Floor[] = isPing ? [...this.#floors] : [[key, this.#floors.peek(key) ?? 0]];

@@ -139,7 +139,7 @@ export interface History {
   readonly clockErrorMs: number;
   /** The periods in which clocks disagreed. Absent: they may have differed by `clockErrorMs` at any time. */
   readonly clockLags?: readonly ClockLag[];
-  /** The maximum difference between `Moment.clock` and the clock of the topic's owner at the same time. */
+  /** How far a recorded clock time (`Moment.clock`) may differ from the clock of the topic's owner. */
   readonly momentErrorMs: number;
   /** The simulation time at which the final drain began. After it, the only faults are scripted crashes and freezes. */
   readonly quietFrom: number;

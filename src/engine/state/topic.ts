@@ -366,10 +366,8 @@ export class Topic {
   }
 
   /**
-   * An upper bound for the memory of this topic and its prefixes while a lease keeps them resident. It assumes that the
-   * topic will get its own settings, and a log in every tier. It leaves out:
-   * - Future trim marks, because `Retention` stops adding them when memory is tight.
-   * - The leases, because they are charged to their API keys.
+   * An upper bound for the memory of this topic and its prefixes while a lease keeps them resident. It allows for
+   * settings and logs that the topic may still get, but not for future trim marks. Leases are counted separately.
    */
   get maxPinnedBytes(): number {
     const growth = (DELAYED_TIER + 1 - this.logs.length) * BYTES.log + (this.row === null ? BYTES.config : 0);

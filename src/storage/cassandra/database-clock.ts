@@ -129,9 +129,8 @@ export class DatabaseClock {
   async measure(): Promise<void> {
     const readings = await this.#read();
     if (readings.length === 0) throw new StoreUnavailableError('no node of the database is up');
-    // A node's true offset lies between `theirs - answeredAt` and `theirs - sentAt`. For each node, this code picks the
-    // value in that range that is nearest to the current offset. The first measurement has no current offset, and picks
-    // the lower bound. Too low an offset is the smaller harm: `now` can jump forward, but never back.
+    // Each node's answer gives a range for the offset. Picks the value in that range that is nearest to the current
+    // offset. The first measurement picks the lowest value, because `now` can jump forward, but never back.
     const known = this.#offset ?? Number.NEGATIVE_INFINITY;
     const offsets = readings
       .map(({ theirs, sentAt, answeredAt }) => Math.max(theirs - answeredAt, Math.min(known, theirs - sentAt)))

@@ -103,9 +103,8 @@ export class IndexTables {
       this.#breaker.readRange({ ...query, columns: ['topic', 'listedAt'] }),
     );
     const { entries, next } = activePage(rows as unknown as readonly ActiveEntry[], limit);
-    // Drops the deletion markers. Exception: if a full page ends with a marker, `cut` reports the marker's topic as
-    // active, to be safe. The page's limit may have cut off a row of the same topic in another tier, and that tier may
-    // be active. The next page starts after this topic, so no page would return that row.
+    // Drops the deletion markers. But if a full page ends with a marker, reports that topic as active: it may have an
+    // active row in another tier, and the next page begins after this topic.
     const cut = next !== null && entries.at(-1)!.listedAt === MARKER ? [{ ...entries.at(-1)!, listedAt: 0 }] : [];
     return { entries: [...entries.filter(({ listedAt }) => listedAt !== MARKER), ...cut], next };
   }
@@ -155,9 +154,8 @@ function mutationOf(kind: IndexWrite['kind'], cells: Cells, time: number): Mutat
   const { shard, topic, timerAt, period } = cells as Required<Record<'shard' | 'timerAt' | 'period', number>> & Cells;
   switch (kind) {
     case 'listed':
-      // `ttlS: 0` (no expiry) makes `cql/statements.ts` use UPDATE instead of INSERT. A row from an INSERT exists even
-      // without cells, but a row from an UPDATE does not. That matters when a deletion marker overwrites `listedAt` and
-      // later expires: an inserted row would stay behind, empty.
+      // `ttlS: 0` selects UPDATE instead of INSERT. An inserted row would stay behind, empty, after its deletion marker
+      // has expired.
       return { kind: 'put', table: ACTIVE, cells, time, ttlS: 0 };
     case 'unlisted':
       // About one in `KNOBS.deletionsPerMarker` deletions writes a marker instead of a tombstone. A hash selects which.

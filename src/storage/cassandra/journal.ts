@@ -34,9 +34,8 @@ const TRUSTED_MS = 3_600_000;
  */
 const UNUSED_TTL_S = 86_400;
 /**
- * How long `readAvailableRevisions` waits for a slow journal. Keep it short, because that function can wait twice:
- * first for the query of all journals, then for one query per journal. Both waits together must end before the failure
- * detector considers this server's heartbeat overdue.
+ * How long `readAvailableRevisions` waits for a slow journal. It may wait twice, and must end before this server's
+ * heartbeat is overdue.
  */
 const STRAGGLER_MS = 1_500;
 const FENCED = 'another server has taken the shards of this one';
@@ -80,8 +79,8 @@ export class Journal {
     const journal = new Journal(connection, now);
     journal.#revision = journal.nextTime();
     const header = updateHeader(journal.name, { revision: journal.#revision, open: true }, { revision: null });
-    // Ignores the result of `writeIf`. The write is refused only if the header exists already. The journal's name is
-    // random, so only an earlier attempt of this same write can have created that header.
+    // Ignores the result. The journal's name is random, so an existing header comes from an earlier attempt of this
+    // write.
     await writeIf(connection, [{ ...header, ttlS: UNUSED_TTL_S }]);
     return journal;
   }

@@ -134,9 +134,8 @@ export class LargeContent {
     const checkFailures = (outcomes: readonly PromiseSettledResult<unknown>[]): void => {
       const failure = outcomes.find((outcome) => outcome.status === 'rejected');
       const failed = ahead.filter((_, index) => outcomes[index]!.status === 'rejected');
-      // A value whose chunk write has failed can go into the journal record instead. So the call fails only if those
-      // values do not fit into the record. It must fail then, because an oversized record waits for its chunk writes,
-      // and that wait delays the commits of all topics.
+      // A value whose chunk write has failed can go into the journal record instead. So the call fails only if such
+      // values do not fit there. An oversized record would delay the commits of all topics.
       if (failure !== undefined && !fitIntoRecord([...inCommit, ...failed])) throw failure.reason;
     };
     return {
@@ -213,8 +212,8 @@ export class LargeContent {
   }
 
   /**
-   * Forgets the chunks that were written ahead for shards that are about to get another owner. That owner may delete
-   * the chunks. If the shard later returned to this server, a commit could otherwise refer to the deleted chunks.
+   * Forgets the chunks that were written ahead for shards that are moving away. The new owner may delete those chunks,
+   * so no later commit may refer to them.
    */
   invalidateAhead(isMoving: (table: Table, key: object) => boolean): void {
     for (const [cell, { table, task }] of this.#ahead) if (isMoving(table, task)) this.#ahead.delete(cell);

@@ -50,12 +50,11 @@ export async function agreeOnFormat(connection: Connection, format: Format): Pro
 }
 
 /**
- * Refuses a keyspace that was restored from a snapshot with a different number of shards. Most topics would be indexed
- * under the wrong shard, so servers would not find them.
+ * Refuses a keyspace that was restored from a snapshot with a different number of shards, because servers would not
+ * find most of its topics.
  *
- * To detect that, each keyspace stores its shard count as the key of a row in the table `shard`. Restoring a snapshot
- * with 16 shards into a keyspace with 32 then leaves two rows, 16 and 32. The table `meta` cannot reveal the conflict,
- * because there the newer value overwrites the older one.
+ * Each keyspace stores its shard count as the key of a row in the table `shard`. Restoring a snapshot with 16 shards
+ * into a keyspace with 32 leaves two such rows.
  */
 async function checkOneCount(connection: Connection, shards: number): Promise<void> {
   const { database } = connection;

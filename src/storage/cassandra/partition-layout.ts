@@ -73,8 +73,8 @@ export const layoutOf = (table: Table): Layout => LAYOUT[table as keyof typeof L
 /** Computes the key columns that the rows of `tables.ts` lack. */
 const COMPUTED: Readonly<Record<string, (row: Cells) => number>> = {
   segment: ({ id }) => (id === undefined ? 0 : Math.floor((id as number) / KNOBS.segmentSize)),
-  // A call with an idempotency key derives one message id per task from that key (`messageIdFromKey`). Those ids share
-  // a bucket, because the engine reads and writes them together. `slice(1)` drops the `m` that `messageIdKey` adds.
+  // Message ids that are derived from one idempotency key share a bucket, because they are read and written together.
+  // `slice(1)` drops the `m` that `messageIdKey` adds.
   bucket: ({ key }) => bucketOf(keyIn((key as string).slice(1))?.key ?? (key as string), BUCKETS),
   tier: () => SETTINGS_TIER,
   shard: () => 0,

@@ -1,15 +1,10 @@
 /**
- * A deleted row leaves a *placeholder* row behind for ten days (`table-writer.ts`). The placeholder merger replaces a
- * run of consecutive placeholders with one range tombstone. It serves the tables that are read as lists, such as
- * `schedule`. Without the merger, every listing would scan all placeholders. With it, only the first listing does.
+ * A deleted row leaves a *placeholder* row behind for ten days (`table-writer.ts`). Each listing of a table such as
+ * `schedule` would have to read them all. So the placeholder merger replaces a run of placeholders with one range
+ * tombstone. The run's first and last placeholder stay, so that a read's row limit also bounds its tombstones.
  *
- * The run may contain a new row that the listing has missed, and the range tombstone must not delete that row. So
- * before the listing, the merger notes the timestamp up to which the tables have all changes. The tombstone gets that
- * timestamp. A missed row is newer, and so survives. Only the owner of shard 0 knows that timestamp, so only that
- * server merges.
- *
- * The first and the last placeholder of a run stay. So each tombstone still lies next to a live row, and the limit of a
- * read still bounds its tombstones.
+ * The tombstone must not delete a new row that the listing has missed. So its timestamp is the time up to which the
+ * tables had all changes before the listing. Only the owner of shard 0 knows that time, so only that server merges.
  */
 import type { Paged } from '../store.ts';
 import type { RowBuffer } from './row-buffer.ts';

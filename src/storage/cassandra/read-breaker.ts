@@ -23,9 +23,8 @@ type Read = () => Promise<readonly Cells[]>;
 interface OpenBreaker {
   readonly error: PartitionTimeoutError;
   /**
-   * The read that tests whether the partition answers again. At first, this is the read that timed out. Whenever the
-   * breaker refuses a single-partition read, the refused read becomes the probe. The first read may just have been too
-   * heavy, and repeating only that read could keep the breaker open for ever.
+   * The read that tests whether the partition answers again. A refused single-partition read replaces it, because the
+   * read that timed out may just be too heavy ever to succeed.
    */
   probe: Read;
   /** When a read last asked for the partition, by the monotonic clock. */

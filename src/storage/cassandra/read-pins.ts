@@ -31,10 +31,7 @@ interface Kept {
   /** The estimated memory of each row, and of all together. */
   readonly sizes: Map<Entry, number>;
   bytes: number;
-  /**
-   * The lowest `missedBy` (see `Entry`) of the kept rows and trims. While a read with this sequence number or a lower
-   * one runs in the scope, that read may need all of them. So `delete` frees none until that read ends.
-   */
+  /** The lowest `missedBy` of the kept rows and trims. `delete` frees none until the reads up to it have ended. */
   missedBy: number;
 }
 
@@ -108,10 +105,8 @@ export class ReadPins {
   }
 
   /**
-   * If the pinned rows of all scopes exceed `maxBytes`, breaks the pins of the costliest scope. A scope's cost is its
-   * bytes times the age of its oldest read. The age is the number of reads that have begun since. If only bytes
-   * counted, this method would always break a short read of one large row, even when many slow reads of small rows
-   * fill the memory.
+   * If the pinned rows exceed `maxBytes`, breaks the pins of the scope with the highest product of bytes and age. Age
+   * counts the reads since the scope's oldest read. Bytes alone would always break a short read of one large row.
    * @returns the partitions that may have rows to evict now. Null: no pin was broken
    */
   breakAbove(maxBytes: number): ReadonlySet<Partition> | null {

@@ -67,8 +67,5 @@ export class ReadScheduler {
   }
 }
 
-/**
- * Returns the name of a tenant's express queue. A read that holds a shared resource waits there, and not behind the
- * tenant's ordinary reads. Queues are keyed by name prefix, so a leading slash is enough (`core/fair-line.ts`).
- */
+/** Returns the name of a tenant's express queue, for reads that must not wait behind its ordinary reads. */
 const expedited = (name: string): string => `/${name}`;

@@ -36,10 +36,7 @@ export interface Entry {
   time: number;
   /** The sequence number of the last commit that changed the row. */
   lastCommit: number;
-  /**
-   * The sequence number of the last read that began before `written` reached the tables. That read may have fetched an
-   * older state, so the entry stays in the buffer until the read has ended.
-   */
+  /** Reads up to this sequence number may have missed the row's last write. The entry stays buffered until they end. */
   missedBy: number;
   /** The estimated size of the unwritten changes. */
   bytes: number;
@@ -55,10 +52,7 @@ export interface Trim {
   readonly range: TrimmedRange;
   /** The timestamp of the deletion. Null: it is not durable yet. */
   time: number | null;
-  /**
-   * The sequence number of the last read that began before this deletion reached the tables. The deletion stays in the
-   * buffer until that read has ended. Null: the deletion has not reached the tables.
-   */
+  /** Like `Entry.missedBy`, for this deletion. Null: the deletion has not reached the tables. */
   missedBy: number | null;
 }
 
@@ -68,9 +62,8 @@ export interface Partition {
   readonly entries: Map<string, Entry>;
   readonly trims: Trim[];
   /**
-   * The deletions of chunks and of timer partitions that the write-behind has yet to write, by `deletionName`. They are
-   * listed here because the write-behind sees only a row's last durable state. It could not tell which deletions the
-   * states in between have caused.
+   * The pending deletions of chunks and of timer partitions, by `deletionName`. They need their own list, because a
+   * row's last state does not show what its earlier states have left behind.
    */
   readonly deletions: Map<string, Write>;
   /** The write in flight, and the row states that it will leave in the tables. Null: no write is in flight. */

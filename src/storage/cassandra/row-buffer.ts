@@ -81,9 +81,8 @@ export class RowBuffer {
         const result = await read(pin);
         if (!pin.isBroken) return result;
       } catch (error) {
-        // If the pin broke, ignores the error and repeats the read. The buffer may have evicted rows that the read
-        // needed, so the read may have mistaken a concurrent change for damage. A `StoreUnavailableError` has another
-        // cause, so it always goes to the caller.
+        // After a broken pin, a concurrent change can look like damage. So this ignores the error and repeats the read,
+        // unless the store is unavailable.
         if (!pin.isBroken || error instanceof StoreUnavailableError) throw error;
       } finally {
         if (!pin.isBroken) for (const partition of this.#pins.delete([pin])) this.#evict(partition);
@@ -210,8 +209,7 @@ export class RowBuffer {
     for (const partition of moved) {
       if (this.#writing.has(partition)) this.#writing.set(partition, record);
       if (!this.#dirty.has(partition)) continue;
-      // Makes the partition due at once. The partition must keep its position in `#dirty`, as it does with `set`. `due`
-      // stops at the first partition that is not due yet, so it might not reach one at the end of `#dirty`.
+      // Makes the partition due at once. `set` keeps its position in `#dirty`, which `due` reads from the oldest on.
       this.#dirty.set(partition, record);
       partition.dirtyAt = Number.NEGATIVE_INFINITY;
     }
@@ -231,9 +229,8 @@ export class RowBuffer {
       }
       this.#markDirty(partition, record);
     }
-    // Evicts the unneeded entries of the `moved` partitions, such as rows that were created and deleted again. Normally
-    // a partition's successful write does that. But the writes of these partitions may keep failing, and such entries
-    // would then pile up (Q10).
+    // Evicts the unneeded entries of the `moved` partitions. Their writes may keep failing, and normally only a
+    // successful write evicts entries (Q10).
     for (const partition of moved) this.#evict(partition);
   }
 

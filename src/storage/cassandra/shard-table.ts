@@ -175,9 +175,8 @@ export class ShardTable {
     }
     await prepare?.();
     for (const { since } of shards) this.#journal.advancePast(since ?? 0);
-    // Stores the advanced timestamp as the revision of this server's journal, with an empty commit. If this server
-    // dies, the next owner starts its timestamps above that revision. So the next owner's writes win over those of all
-    // former owners too.
+    // An empty commit stores the advanced timestamp in this server's journal. If this server dies, the next owner
+    // starts its timestamps above that one.
     await this.#commit();
     const since = await this.#setOwner(this.#journal.name, shards);
     if (since === null) return [];
@@ -186,14 +185,11 @@ export class ShardTable {
   }
 
   /**
-   * Adds one to each shard's row version (`since`), so that a delayed `give` of the former owner fails. Call it before
-   * the replay of that owner's journal. Otherwise the `give` could succeed during the replay, and its recipient could
-   * serve outdated rows.
+   * Raises each shard's `since` to an odd number, so that a delayed `give` of the former owner fails. Call it before
+   * the replay of that owner's journal, or the recipient of the `give` could serve outdated rows.
    *
-   * It skips a shard in two cases:
-   * - `since` is odd. Ordinary versions are even, so the shard is fenced already.
-   * - `since` is above the journal's `revision`, so the former owner has not committed since it got the shard. An owner
-   *   always commits before a `give`, so no `give` can be pending.
+   * It skips a shard that is fenced already, and one whose owner has not committed since it got the shard. An owner
+   * always commits before a `give`.
    * @returns the new rows of the shards, or none if another server has changed one of them
    */
   async #fenceHandOvers(shards: readonly Shard[], revision: number): Promise<readonly Shard[]> {
@@ -306,15 +302,13 @@ export class ShardTable {
 
   /**
    * Deletes the journals of former servers that own no shard, and their rows in the table `server`.
-   * @param presumedDead this call closes an open journal only if its server is in this list. An old last commit alone
-   *   does not prove that a server is dead. If the database's clock is set back, this server's clock stays ahead for a
-   *   while, and even new commits look old
+   * @param presumedDead the servers whose open journals may be closed. The age of the last commit is not enough,
+   * because even new commits look old after the database's clock was set back
    */
   async cleanUp(presumedDead: readonly string[] = []): Promise<void> {
     const { servers } = await serversOf(this.#keyspace, this.#hadUnreadableJournal);
-    // Reads the shards' owners only after the servers. In the other order, a server could take a shard and have its
-    // journal closed between the two reads. It would seem to own no shard, and the loop below would delete a journal
-    // that a failover needs.
+    // Reads the owners after the servers. In the other order, a server that takes a shard in between would seem to own
+    // none, and could lose a journal that a failover needs.
     const shards = await this.#read();
     const { database, clock } = this.#keyspace;
     const owners = new Set(shards.map(({ owner }) => owner));
@@ -333,9 +327,8 @@ export class ShardTable {
       if (!hasLeft && clock.now() - last < keepMs) continue;
       const time = this.#journal.nextTime();
       await database.write([{ kind: 'delete', table: JOURNAL, key: { server: name }, time }]);
-      // The journal can survive the deletion: its cells have timestamps from the database's clock, which may be later
-      // than `time`. In that case the row in `server` must stay, so that a later `cleanUp` finds the journal and tries
-      // again.
+      // A journal survives the deletion if its timestamps are later than `time`. The row in `server` then stays, so
+      // that a later `cleanUp` tries again.
       if (await hasJournal(this.#keyspace, name)) continue;
       await database.write([{ kind: 'delete', table: SERVER, key: { part: PART, server: name }, time }]);
     }
@@ -390,10 +383,8 @@ export class ShardTable {
       const { owner = null, since = null } = stored.get(shard) ?? {};
       return { shard, owner, since } as Shard;
     });
-    // Caches the rows only if they show all of the table's last change. That change gave `marker.changed` shards the
-    // value `marker.since`, so this code counts the shards with that value. The check is needed because a replica can
-    // have the new marker but old shard rows. Polls read only the marker, and Cassandra's read repair copies only the
-    // rows that were read.
+    // Caches the rows only if they show all of the table's last change, because a replica can have the new marker but
+    // old shard rows. The marker says how many shards that change has touched.
     const marker = stored.get(MARKER.shard);
     const isCurrent =
       marker !== undefined && shards.filter(({ since }) => since === marker.since).length === marker.changed;

@@ -31,10 +31,7 @@ const SHARED = { bytes: 5 * 1024, partitions: 10 };
 const MIN_SHARE_BYTES = SHARED.bytes / SHARED.partitions;
 /** The seconds added to each TTL, because the nodes' clocks may differ. */
 const EXPIRY_SLACK_S = 60;
-/**
- * The minimum TTL, just above `gc_grace_seconds`. Cassandra can purge an expired cell only when `gc_grace_seconds` have
- * passed since the cell was written. With a shorter TTL, the cell would stay as a tombstone until then.
- */
+/** The minimum TTL, just above `gc_grace_seconds`. With a shorter TTL, an expired cell would linger as a tombstone. */
 const MIN_TTL_S = GRACE_S + EXPIRY_SLACK_S;
 /** The latest expiry that Cassandra can store in 32 bits (January 2038), in seconds since 1970. */
 const LAST_EXPIRY_S = 2 ** 31 - 2;
@@ -208,8 +205,8 @@ export class TableWriter {
       const key = placeOf('task', idOf(write.range));
       return [
         { kind: 'delete', table: wideTableOf('task'), key, range: { from, to }, time },
-        // Leaves one live row, at id -1, in the segment. Only live rows count towards a scan's limit. Without this row,
-        // one page could cross many emptied segments, and fail on their tombstones.
+        // Leaves one live row, at id -1, in the segment. It counts against a scan's limit, so that one page
+        // cannot run into the tombstones of too many segments.
         placeholder('task', { ...key, id: -1 }, time),
       ];
     }

@@ -195,8 +195,8 @@ export class CqlClient {
   }
 
   /**
-   * Runs a statement that changes the schema. All servers of a datacenter send such statements to the same node. If two
-   * nodes created the same table at once, they could give it different ids.
+   * Runs a statement that changes the schema. All servers of a datacenter use the same node for that, because two nodes
+   * could give a new table different ids.
    */
   async define(statement: string): Promise<void> {
     const [host] = this.hosts;

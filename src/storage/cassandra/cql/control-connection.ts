@@ -71,8 +71,7 @@ export function keepHosts(client: Client): void {
     setLocalInfo(isNew && control.hosts.get(connection.endpoint) === undefined, isCurrent, connection, result);
   control._initializeConnection = async () => {
     await connect();
-    // Marks the node as up. The driver does that only when the node's pool opens a connection itself. Here that does
-    // not happen, because `connect` has already put a connection into the pool.
+    // Marks the node as up. The driver does not do that for a connection that `connect` has opened.
     control.host?.setUp();
     // A shutdown that began during `connect` did not see this connection, so close it here.
     if (control._isShuttingDown) await control.host?.shutdown();

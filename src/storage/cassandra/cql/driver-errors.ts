@@ -40,8 +40,7 @@ interface Details {
 const detailsOf = (error: unknown): Details => (typeof error === 'object' && error !== null ? error : {});
 
 export function verdictOf(error: unknown): Verdict {
-  // This error means that the request was never sent. After sending, the driver tries no second host (see the retry
-  // policy in `client.ts`), so it cannot run out of hosts then.
+  // The request was never sent, because the driver reports this error only before sending (see `client.ts`).
   if (error instanceof cassandra.errors.NoHostAvailableError) return 'unavailable';
   if (error instanceof cassandra.errors.BusyConnectionError) return 'unavailable';
   if (error instanceof cassandra.errors.AuthenticationError) return 'unavailable';
