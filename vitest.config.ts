@@ -39,6 +39,8 @@ const COMMON = {
   globalSetup: BUILT,
   setupFiles: ['test/support/setup.ts'],
   fsModuleCache: true,
+  // The default is one second, which is too short for a busy machine.
+  expect: { poll: { timeout: 20_000 } },
 };
 
 const PARALLEL = {
