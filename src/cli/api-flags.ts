@@ -1,10 +1,14 @@
 /** Flags that derive from the schemas of the API, with their names, help and parsers. */
-import { type Command, Option } from 'commander';
+import { Command, Option } from 'commander';
 import { OPERATIONS } from '../api/operations/index.ts';
 import { optionFields } from '../api/operations/operation.ts';
 import { type Schema, traitsOf } from '../api/schemas/schema.ts';
 import { definedFields } from '../core/fields.ts';
 import { durationMs, instant, integer, json, prefixFilter, several } from './arguments.ts';
+import { withConnectionFlags } from './shared-flags.ts';
+
+/** The flags that each command has, such as `--url` and `--json`. */
+const COMMON_FLAGS = new Set(['--help', ...withConnectionFlags(new Command()).options.map(({ long }) => long)]);
 
 export const kebabCase = (name: string): string => name.replace(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`);
 
@@ -29,9 +33,18 @@ export function addApiFlags(
   };
 }
 
-/** Makes the flag of an option. A duration takes a unit, so `timeoutMs` becomes `--timeout 30s`. */
+/**
+ * Returns the flag for an option of an operation: `timeoutMs` becomes `--timeout`. If each command has that flag
+ * already, the option's flag begins with `--with-`: `url` becomes `--with-url`.
+ */
+export function flagOf(field: string): string {
+  const name = kebabCase(field.replace(/Ms$/, ''));
+  return COMMON_FLAGS.has(`--${name}`) ? `--with-${name}` : `--${name}`;
+}
+
+/** Makes the flag of an option, with its help and its parser. */
 function optionOf(field: string, schema: Schema): Option {
-  const flag = `--${kebabCase(field.replace(/Ms$/, ''))}`;
+  const flag = flagOf(field);
   const option = (placeholder: string, more = ''): Option =>
     new Option(`${flag}${placeholder}`, plain(schema.description) + more).makeOptionMandatory(
       !traitsOf(schema).isOptional,
