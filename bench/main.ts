@@ -1,7 +1,6 @@
 /** `npm run bench`: runs the scenarios that options.ts lists, and prints their results. */
 import { cpus, loadavg, totalmem } from 'node:os';
 import { type BenchOptions, readOptions, type ScenarioOn } from './options.ts';
-import { clusterScale } from './scenarios/cluster-scale.ts';
 import { cpu } from './scenarios/cpu.ts';
 import { dashboard } from './scenarios/dashboard.ts';
 import { failover } from './scenarios/failover.ts';
@@ -11,7 +10,8 @@ import { eachAttack, hostile } from './scenarios/hostile.ts';
 import { http } from './scenarios/http.ts';
 import { largePayloads } from './scenarios/large-payloads.ts';
 import { manyTopics } from './scenarios/many-topics.ts';
-import { scale } from './scenarios/scale.ts';
+import { scaleOnCassandra } from './scenarios/scale-on-cassandra.ts';
+import { scaleOnSqlite } from './scenarios/scale-on-sqlite.ts';
 import { scanner } from './scenarios/scanner.ts';
 import { soak } from './scenarios/soak.ts';
 import { stalls } from './scenarios/stalls.ts';
@@ -25,7 +25,7 @@ const ON_SQLITE: Record<ScenarioOn<'sqlite'>, Scenario<Stores>> = {
   cpu,
   http,
   'large-payloads': largePayloads,
-  scale,
+  scale: scaleOnSqlite,
   scanner,
   dashboard,
   hostile,
@@ -40,7 +40,7 @@ const ON_CASSANDRA: Record<ScenarioOn<'cassandra'>, Scenario<CassandraStores>> =
   'hand-over': handOver,
   'fan-out': fanOut,
   failover,
-  scale: clusterScale,
+  scale: scaleOnCassandra,
   scanner,
   hostile,
   'each-attack': eachAttack,

@@ -19,7 +19,7 @@ const WARM_UP_ROUNDS = 30;
 /** The tables that an idle server may write: `journal` for heartbeats, and `scanner` for the scanner's position. */
 const IDLE_TABLES = ['journal', 'scanner'];
 
-export async function clusterScale(stores: CassandraStores, options: BenchOptions): Promise<readonly Row[]> {
+export async function scaleOnCassandra(stores: CassandraStores, options: BenchOptions): Promise<readonly Row[]> {
   const { quick, progress } = options;
   const topics = options.topics ?? 2_000_000;
   const few = await withThreeServers(stores.fresh(), async (servers) => {

@@ -99,7 +99,7 @@ async function bytesPerTask(store: string, tasks: number, hasIds: boolean): Prom
   return statSync(store.slice('sqlite:'.length)).size / tasks;
 }
 
-export async function scale(stores: Stores, options: BenchOptions): Promise<readonly Row[]> {
+export async function scaleOnSqlite(stores: Stores, options: BenchOptions): Promise<readonly Row[]> {
   const { quick, rounds, progress } = options;
   const topics = Math.max(10_000, options.topics ?? 30_000_000);
   const [million, turns, calls] = quick ? [10_000, 500, 10] : [Math.min(topics, 1_000_000), 35_000, 200];
