@@ -16,6 +16,9 @@
 -- Times are milliseconds since 1970. Ebbmark creates these tables itself.
 -- schema/write.ts generates this file from src/storage/tables.ts.
 
+PRAGMA page_size = 8192;
+PRAGMA auto_vacuum = INCREMENTAL;
+
 -- The task table: tasks by topic, priority and auto-increment id. The tasks of one topic and tier form a log. The
 -- server deletes ended tasks in ranges.
 CREATE TABLE task (
@@ -327,3 +330,7 @@ CREATE TRIGGER content_deleted AFTER DELETE ON content BEGIN DELETE FROM chunk W
 
 -- Deletes the chunks of a replaced value.
 CREATE TRIGGER content_replaced AFTER UPDATE OF value ON content BEGIN DELETE FROM chunk WHERE name = old.value; END;
+
+-- Marks the file as an Ebbmark store.
+PRAGMA application_id = 1164075627;
+PRAGMA user_version = 1;

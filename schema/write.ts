@@ -6,7 +6,13 @@ import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { CQL_TABLES } from '../src/storage/cassandra/cql/schema.ts';
 import { createTable, type TableDefinition } from '../src/storage/create-table.ts';
-import { INDEXES_AND_TRIGGERS, SQL_TABLES } from '../src/storage/sqlite/file-format.ts';
+import {
+  APPLICATION_ID,
+  INDEXES_AND_TRIGGERS,
+  PAGE_BYTES,
+  SCHEMA,
+  SQL_TABLES,
+} from '../src/storage/sqlite/file-format.ts';
 
 const THREE_TABLES = `Three tables are the queue. The others support them.
   task        the task table: tasks by topic, priority and auto-increment id
@@ -54,8 +60,10 @@ const files = {
   ],
   'sqlite.sql': [
     comment(SQLITE_HEAD),
+    `PRAGMA page_size = ${PAGE_BYTES};\nPRAGMA auto_vacuum = INCREMENTAL;`,
     ...SQL_TABLES.map((table) => explained(table.name, table)),
     ...INDEXES_AND_TRIGGERS.map(([about, statement]) => `${comment(about)}\n${statement};`),
+    `${comment('Marks the file as an Ebbmark store.')}\nPRAGMA application_id = ${APPLICATION_ID};\nPRAGMA user_version = ${SCHEMA};`,
   ],
 };
 for (const [name, paragraphs] of Object.entries(files)) {
