@@ -50,7 +50,7 @@ export interface Environment {
 export interface ScannerOptions {
   /** How many checkpoints, index entries and tasks the scanner reads in a second. Default: 400. */
   readonly rowsPerSecond?: number;
-  /** The pause between the end of a pass and the start of the next, in milliseconds. Default: one minute. */
+  /** The least time between two visits of a checkpoint, in milliseconds. Default: one minute. */
   readonly intervalMs?: number;
 }
 
