@@ -78,8 +78,8 @@ export class WriteFence {
   }
 
   /**
-   * Makes peers refuse an unanswered write if it arrives late. To do so, it raises the floor of the write's API key.
-   * Peers may then also refuse that key's other writes in flight. The router retries those.
+   * Makes peers refuse an unanswered write if it arrives late. They may also refuse other writes of the same API key
+   * that are in flight. The router retries those.
    */
   giveUp([, key, epoch]: Stamp): void {
     if (epoch >= (this.#floors.peek(key) ?? 0)) this.#floors.set(key, ++this.#epoch);

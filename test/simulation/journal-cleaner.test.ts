@@ -8,7 +8,7 @@ test('a server whose clock is ahead closes the journal of a peer without shards 
   const scenario = { servers: 1, shards: 1, keyspaceFaults: ['database clock'] } as const;
   await inCluster(scenario, async ({ loop, servers, cassandra, data }) => {
     const openJournals = () => data.rowsOf(JOURNAL).flatMap(({ server, open }) => (open ? [server] : []));
-    // The first server stays ahead after the correction, because its time never goes back.
+    // Sets Cassandra's clock two days ahead, and back again. The server stays ahead, because its time never goes back.
     for (const errorMs of [2 * DAY_MS, 0]) {
       cassandra.clockErrors.fill(errorMs);
       await loop.sleep(20_000);

@@ -23,7 +23,7 @@ export async function withAllPrefixes<A>(engine: Engine, decide: () => A): Promi
     const outcome = await engine.execute(() => {
       const changes = nextChange(engine) - 1;
       const hasAllChanges = slots.changes >= changes;
-      // Refreshes once for each value of `changes`. If changes are still missing after that, the store has lost them.
+      // If a refresh has not found the missing changes, the store has lost them. Another refresh would not help.
       const hasRefreshed = refreshedAt === changes;
       return hasAllChanges || hasRefreshed ? { answer: decide() } : changes;
     });

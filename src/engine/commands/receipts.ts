@@ -166,8 +166,8 @@ export class Receipt {
       version: (this.#row?.version ?? 0) + 1,
       sequence: Math.max(last, this.#highest),
       keepUntil: this.#now + RECEIPT_MS,
-      // Keeps the stored entries if this call has only filled gaps (see `mergeReceipts`). Example: the receipt has
-      // tasks 7 and 9, and this call adds 8. The producer's next retry may need all three results.
+      // A call with a new highest number replaces the receipt's entries. Any other call adds to them: if the receipt
+      // has tasks 7 and 9, and this call has 8, the producer's next retry may need all three results.
       value:
         last > this.#highest
           ? JSON.stringify(this.#entries)

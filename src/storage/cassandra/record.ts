@@ -16,13 +16,12 @@ export type Deletion = { readonly kind: 'gone' | 'replaced'; readonly table: Tab
 
 const INDEX_KINDS = ['listed', 'unlisted', 'timer', 'passed'] as const;
 
-/**
- * A write to an index table (`index-tables.ts`). `table` and the key in `cells` identify the row whose change caused
- * it.
- */
+/** A write to an index table (`index-tables.ts`). */
 export type IndexWrite = {
   readonly kind: (typeof INDEX_KINDS)[number];
+  /** The table of the changed row that causes the write. */
   readonly table: 'checkpoint' | 'prefixCount';
+  /** The key of that row, and the values for the index. */
   readonly cells: Cells;
 } & Timed;
 

@@ -62,8 +62,8 @@ export interface Partition {
   readonly entries: Map<string, Entry>;
   readonly trims: Trim[];
   /**
-   * The pending deletions of chunks and of timer partitions, by `deletionName`. They need their own list, because a
-   * row's last state does not show what its earlier states have left behind.
+   * The pending deletions of chunks and of timer partitions, by `deletionName`. They cannot be derived from
+   * `entries`: for example, a row with a new payload no longer names the chunks of its old one.
    */
   readonly deletions: Map<string, Write>;
   /** The write in flight, and the row states that it will leave in the tables. Null: no write is in flight. */
